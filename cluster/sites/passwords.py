@@ -15,17 +15,21 @@ def _passwords(site: Site, shell: Shell) -> dict[str, str | None]:
     return {role: secret.values.get(KEY) if secret else None for role, secret in secrets.items()}
 
 
+def _to_copy(source: Site, target: Site, shell: Shell) -> dict[str, str | None]:
+    """Return the source's passwords that the target lacks, by role."""
+    ours, theirs = _passwords(source, shell), _passwords(target, shell)
+    return {role: ours[role] for role in sorted(theirs) if ours.get(role) not in (None, theirs[role])}
+
+
 def differing(source: Site, target: Site, shell: Shell) -> list[str]:
     """Return the roles that would get another password at `target`. Raises StepFailed."""
-    ours, theirs = _passwords(source, shell), _passwords(target, shell)
-    return sorted(role for role, password in theirs.items() if ours.get(role) not in (None, password))
+    return list(_to_copy(source, target, shell))
 
 
 def copy(source: Site, target: Site, shell: Shell) -> list[str]:
     """Give the target's Secrets the source's passwords, and return the roles that changed. Raises StepFailed."""
-    ours, pods = _passwords(source, shell), Pods(target.installation, shell)
-    roles = differing(source, target, shell)
-    for role in roles:
+    passwords, pods = _to_copy(source, target, shell), Pods(target.installation, shell)
+    for role, password in passwords.items():
         secret = pods.writable_secret(target.secrets[role])
-        pods.patch_secret(target.secrets[role], {KEY: ours[role]}, since=secret)
-    return roles
+        pods.patch_secret(target.secrets[role], {KEY: password}, since=secret)
+    return list(passwords)

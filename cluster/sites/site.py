@@ -27,7 +27,6 @@ class State:
 
     phase: str = "unreachable"
     problems: Sequence[str] = ()
-    term: int = 0
     marked: str = ""
     kind: str = ""
     lineage: str = ""

@@ -1,6 +1,5 @@
 """Two sites in two namespaces, operated with `kube-flask site`, and clients whose writes the chaos checkers judge."""
 
-import base64
 import json
 import subprocess
 import sys
@@ -116,11 +115,6 @@ class Site(UpgradedDeployment):
         return self.deployment(
             "get", "service", f"test-{name}", "--output=jsonpath={.spec.ports[0].nodePort}"
         )
-
-    def password(self) -> str:
-        """Return the application's password."""
-        found = self.deployment("get", "secret", f"db-{DATABASE}", "--output=jsonpath={.data.password}")
-        return base64.b64decode(found).decode()
 
 
 @dataclass

@@ -160,11 +160,15 @@ class UpgradedDeployment:
             for pod in found
         }
 
+    def password(self) -> str:
+        """Return the application's password."""
+        found = self.deployment("get", "secret", f"db-{DATABASE}", "--output=jsonpath={.data.password}")
+        return base64.b64decode(found).decode()
+
     def login(self) -> Callable[[], connection]:
         """Return a function that opens a session at PgBouncer as the database's owner."""
         port = self.deployment("get", "service", "pooled", "--output=jsonpath={.spec.ports[0].nodePort}")
-        password = self.deployment("get", "secret", f"db-{DATABASE}", "--output=jsonpath={.data.password}")
-        login = {"user": DATABASE, "dbname": DATABASE, "password": base64.b64decode(password).decode()}
+        login = {"user": DATABASE, "dbname": DATABASE, "password": self.password()}
 
         def connect() -> connection:
             session = psycopg2.connect(host=self.host, port=port, connect_timeout=COMMAND_S, **login)
