@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from e2e.conftest import Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
-from e2e.support.platform import wait_healthy
+from e2e.support.platform import query, wait_healthy
 from e2e.support.release import AS_IN_PRODUCTION, COMMIT, FIRST, SECOND, manifests_of, manifests_with
 from e2e.support.waiting import eventually
 
@@ -166,6 +167,10 @@ def test_the_release_is_upgraded(
             assert live.wait_healthy() == []
     assert platform.data() == data
     assert platform.runs(versions.today)
+    # The first release rewrites the role's SCRAM verifier, which PgBouncer and pgpool must agree on again.
+    for pooler in platform.target.access.pooled():
+        login = partial(query, platform.target, pooler, "upgraded", "SELECT 1")
+        eventually(login, bool, within=DEADLINES.service)
 
 
 @pytest.mark.full

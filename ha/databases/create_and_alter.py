@@ -236,7 +236,7 @@ class Databases:
         If the role has sessions, its clients get a grace period of one minute to read the new password from the Secret.
         """
         name, password = step.item.name, step.password
-        if not password or seen.roles[name].verifier is None:
+        if not password or step.verifier or seen.roles[name].verifier is None:
             return False
         known, since = self._changed.get(name, ("", 0.0))
         if known != password:

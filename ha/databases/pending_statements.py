@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from ha.databases.declared import Database, Declared, Role
-from ha.databases.platform_passwords import ITERATIONS, fits_verifier, strengthened
+from ha.databases.platform_passwords import fits_verifier, strengthened
 
 __all__ = [
     "BY_CODE_POINT",
@@ -201,14 +201,13 @@ def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:
     if not password or there is None:
         return
     before = seen.before(item)
-    if before and fits(password, before["verifier"]):
-        return
-    # A verifier made by an older release has fewer iterations than Java's drivers accept, and is replaced. It keeps
-    # its salt, because the poolers read a salt only when the password changes.
-    if fits(password, there.verifier, ITERATIONS):
-        yield Change(item, {"verifier": there.verifier})
-    else:
-        yield Change(item, {}, password=password, verifier=strengthened(password, there.verifier))
+    # Java's drivers refuse the few iterations that an older release writes, also after a rollback. The salt stays,
+    # because the poolers have derived their own verifier from it.
+    if verifier := strengthened(password, there.verifier):
+        yield Change(item, {}, password=password, verifier=verifier)
+    elif not (before and fits(password, before["verifier"])):
+        is_set = fits(password, there.verifier)
+        yield Change(item, {"verifier": there.verifier}) if is_set else Change(item, {}, password=password)
 
 
 def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Iterator[Change]:

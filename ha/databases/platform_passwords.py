@@ -195,9 +195,9 @@ def fits_verifier(password: str, verifier: str | None, least: int = 1) -> bool:
 
 
 def strengthened(password: str, verifier: str | None) -> str:
-    """Return a verifier of the password with the usual iterations and the same salt, or "" if it does not match."""
+    """If `verifier` has this password with too few iterations, return one with enough and the same salt; else ""."""
     match = VERIFIER.fullmatch(verifier or "")
-    if match is None or not fits_verifier(password, verifier):
+    if match is None or int(match[1]) >= ITERATIONS or not fits_verifier(password, verifier):
         return ""
     return verifier_of(password, base64.b64decode(match[2]), ITERATIONS)
 

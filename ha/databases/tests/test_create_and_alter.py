@@ -168,8 +168,10 @@ def test_a_changed_secret_waits_a_minute_for_clients_and_a_password_set_by_hand_
 
 
 def test_a_verifier_with_too_few_iterations_keeps_its_salt(world: World) -> None:
-    world.query(f"CREATE ROLE shop LOGIN PASSWORD '{verifier_of('s1', b'of a release', 1)}'")
     world.follow()
+    world.query(f"ALTER ROLE shop PASSWORD '{verifier_of('s1', b'of a release', 1)}'")
+    with closing(world.postgres.log_in("shop", "s1", "shop")):
+        world.follow()
     stored = world.query("SELECT rolpassword FROM pg_authid WHERE rolname = 'shop'")
     assert stored == [(verifier_of("s1", b"of a release", ITERATIONS),)]
     assert world.lets_in("shop", "s1", "shop") == "yes"

@@ -17,7 +17,8 @@ from ha.databases.pending_statements import (
     lost,
     refused,
 )
-from ha.databases.tests.test_platform_passwords import CHEAP, PLAIN
+from ha.databases.scram import verifier_of
+from ha.databases.tests.test_platform_passwords import CHEAP, NORMALIZED, PLAIN
 
 SHOP = Declared(
     {"shop": Database("shop", ("pg_trgm",), "de_DE.UTF-8")},
@@ -122,7 +123,7 @@ def test_only_what_has_changed_in_the_settings_is_altered(declared: Declared, st
 def test_manual_changes_stay() -> None:
     by_hand = replace(
         DONE,
-        roles=ROLES | {"report": RoleFacts(12, CHEAP, can_login=False)},
+        roles=ROLES | {"report": RoleFacts(12, NORMALIZED, can_login=False)},
         databases={"shop": DatabaseFacts(21, "report", "de_DE.UTF-8")},
     )
     assert due(SHOP, PASSWORDS, by_hand) == []
@@ -143,7 +144,9 @@ def test_a_manually_granted_membership_is_not_revoked() -> None:
         ("plain", PLAIN, None, False),
         ("plain", None, None, True),
         ("plain", CHEAP, None, True),
-        ("plain", CHEAP, PLAIN, None),
+        ("plain", CHEAP, PLAIN, True),
+        ("plain", NORMALIZED, PLAIN, None),
+        ("plain", verifier_of("by hand", b"salt", 1), PLAIN, None),
         ("new", PLAIN, PLAIN, True),
         ("", PLAIN, PLAIN, None),
     ],
@@ -151,7 +154,9 @@ def test_a_manually_granted_membership_is_not_revoked() -> None:
         "matching verifier",
         "no password yet",
         "too few iterations",
+        "rewritten after a rollback",
         "changed by a person",
+        "changed by a person, with few iterations",
         "changed Secret",
         "password not read yet",
     ],
