@@ -38,8 +38,8 @@ CUT_S = 1.0
 It allows a few more polls, because overload can cause the same symptoms.
 """
 SWITCHOVER_S = 6.0
-"""The delay while the primary runs a switchover. It outlasts one attempt (a vote and a promotion), because a second
-candidate would depose the first. If the attempt fails or the agent exits, another state and its delay apply."""
+"""The delay after the primary's shutdown for a switchover. It outlasts one attempt (a vote and a promotion), because a
+second candidate would depose the first. If the attempt fails or the agent exits, another state and its delay apply."""
 NO_PRIMARY_S = 1.5
 """The delay before an election when no primary has been seen yet. In a cold start the others may still be starting."""
 

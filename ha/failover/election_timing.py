@@ -145,6 +145,8 @@ def candidacy_in_s(
             needed = DOWN_S
         case PrimaryState.SWITCHOVER:
             needed = SWITCHOVER_S
+            # Replication lasts until the primary has shut down, which may be slow. A hung shutdown is no progress.
+            waited = max(min(waited, disconnected_s), waited - times.no_progress_s)
         case PrimaryState.GONE | PrimaryState.SILENT if not streaming:
             needed = GONE_S if observation.state is PrimaryState.GONE else CUT_S
             # Replication times out on all standbys at once, long after the last response. Their turns begin then.

@@ -73,7 +73,8 @@ ALONE = replace(ME, streaming=False, receiving_from=None)
         pytest.param(DOWN, STANDS, ME, 5.9, 6.3, id="the other one is a candidate already"),
         pytest.param(DOWN, replace(STANDS, lsn=102), ME, 6.9, 7.3, id="that candidate is ahead, too"),
         pytest.param(DOWN, None, ME, 0, 0.2, id="only the primary's agent can vote"),
-        pytest.param(SWITCHOVER, OTHER, ME, 5.8, 6.3, id="switchover to the other standby"),
+        pytest.param(SWITCHOVER, OTHER, ALONE, 5.8, 6.3, id="switchover to the other standby"),
+        pytest.param(SWITCHOVER, OTHER, ME, 14.8, 19.3, id="the shutdown for a switchover hangs"),
         pytest.param(Gone(), OTHER, ALONE, 0.2, 0.5, id="the pod is gone"),
         pytest.param(None, OTHER, ALONE, 0.9, 1.3, id="the connection has ended and the agent is silent"),
         pytest.param(

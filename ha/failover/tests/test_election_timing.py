@@ -99,6 +99,27 @@ def test_how_long_a_standby_waits_before_an_election(
 
 
 @pytest.mark.parametrize(
+    ("began_s", "disconnected_s", "left_s"),
+    [
+        pytest.param(SWITCHOVER_S, 0, SWITCHOVER_S, id="the primary is still shutting down"),
+        pytest.param(SWITCHOVER_S + 1, 1, SWITCHOVER_S - 1, id="a slow shutdown has just ended"),
+        pytest.param(SWITCHOVER_S + FAST.no_progress_s, 0, 0, id="the shutdown hangs"),
+        pytest.param(1, 99, SWITCHOVER_S - 1, id="this standby was disconnected before"),
+    ],
+)
+def test_a_slow_shutdown_does_not_use_up_the_time_for_a_switchover(began_s, disconnected_s, left_s):
+    assert left_s == candidacy_in_s(
+        PrimaryObservation(PrimaryState.SWITCHOVER, began_s),
+        streaming=not disconnected_s,
+        leaderless_s=0,
+        rank=0,
+        back_off_s=-1,
+        times=FAST,
+        disconnected_s=disconnected_s,
+    )
+
+
+@pytest.mark.parametrize(
     ("what", "leaderless_s", "starts_election"),
     [
         (PrimaryState.NO_PRIMARY, NO_PRIMARY_S, True),
