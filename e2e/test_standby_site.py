@@ -13,7 +13,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from cluster.kind import load_images
 from cluster.shell import Shell
-from e2e.support.sites import INSTANCES, SiteWriters, two_sites
+from e2e.support.sites import EARLIER, INSTANCES, SiteWriters, two_sites
 from e2e.support.upgraded_deployment import DATABASE, NEW, OLD
 from e2e.support.version_images import REPOSITORY, version_tag
 from e2e.support.waiting import eventually
@@ -231,7 +231,7 @@ def assert_follows(sites):
     name = f"t{time.time_ns()}"
     active.on_primary(f"CREATE TABLE {name} AS SELECT 'here'")
     assert sites.run("switch", f"--to={standby.name}").returncode == 0
-    assert standby.on_primary(f"TABLE {name}") == ["here"]
+    assert standby.on_primary(f"TABLE {EARLIER}", f"TABLE {name}") == ["here"] * 2
 
 
 def test_the_standby_follows_through_failovers_without_a_copy(sites):

@@ -36,13 +36,16 @@ class OtherDeployment:
         """The option of kubectl that names the manifests."""
         return f"--filename={self.folder / self.out}"
 
-    def synth(self, *sets: str) -> None:
-        """Write the manifests, with the images that the nodes have."""
+    def _options(self, sets: tuple[str, ...]) -> list[str]:
+        """Return the options for these settings, with the images that the nodes have."""
         tags = [f"images.tag.{image}={tag}" for image, tag in builder.loaded_tags(self.settings).items()]
         version = f"postgres.version={self.settings.major}"
         every = [f"namespace={self.namespace}", f"name={self.name}", version, *tags, *sets]
-        options = [*SMALL, *(f"--set={one}" for one in every), f"--out={self.folder / self.out}"]
-        done = self._run(sys.executable, "-m", "synth", *options, cwd=self.settings.root)
+        return [*SMALL, *(f"--set={one}" for one in every), f"--out={self.folder / self.out}"]
+
+    def synth(self, *sets: str) -> None:
+        """Write the manifests."""
+        done = self._run(sys.executable, "-m", "synth", *self._options(sets), cwd=self.settings.root)
         assert done.returncode == 0, done.stderr
 
     def apply(self, *sets: str) -> None:
@@ -50,11 +53,17 @@ class OtherDeployment:
         self.synth(*sets)
         self("apply", "--server-side", self.files)
 
+    def deploy(self, *sets: str) -> subprocess.CompletedProcess[str]:
+        """Run `kube-flask deploy`, which also waits until the deployment is ready."""
+        return self._kube_flask("deploy", "--no-build", *self._options(sets))
+
     def status(self) -> subprocess.CompletedProcess[str]:
         """Run `kube-flask status` with the options for any cluster."""
+        return self._kube_flask("status", f"--namespace={self.namespace}", f"--name={self.name}")
+
+    def _kube_flask(self, *words: str) -> subprocess.CompletedProcess[str]:
         cluster = f"--kubeconfig={self.settings.kubeconfig}", f"--context={self.settings.context}"
-        which = f"--namespace={self.namespace}", f"--name={self.name}"
-        return self._run(sys.executable, "-m", "cluster", "status", *cluster, *which, cwd=self.settings.root)
+        return self._run(sys.executable, "-m", "cluster", *words, *cluster, cwd=self.settings.root)
 
     def follow(self, advice: str) -> None:
         """Run the command in the output of `status`, as it is printed."""

@@ -33,10 +33,12 @@ INSTANCES = [f"postgres-{ordinal}" for ordinal in range(3)]
 REPOSITORY = "site-repository"
 SETTINGS = (
     *("backup.kind=volume", f"backup.namespace={REPOSITORY}", "backup.lose_at_most_s=10"),
-    *(f"databases.{DATABASE}=", "site.first=east", "failpoints.allowed=true"),
+    *(f"databases.{DATABASE}=", "failpoints.allowed=true"),
 )
 PORTS = {"pgpool": 5432, "pooled": 6432}
 EVERY_S = 0.25
+EARLIER = "earlier"
+"""A table from before the first site had the setting `site`."""
 
 
 class Site(UpgradedDeployment):
@@ -47,18 +49,24 @@ class Site(UpgradedDeployment):
         """The setting `site.name`."""
         return self.deployment.namespace.removeprefix("site-")
 
-    def install(self) -> None:
-        """Install the site, without waiting for it."""
+    @property
+    def site_setting(self) -> tuple[str, str]:
+        """The setting `site`."""
+        return "site.first=east", f"site.name={self.name}"
+
+    def install(self, *sets: str) -> None:
+        """Install the platform with these further settings, and wait until it is ready."""
         self.deployment("create", "namespace", self.deployment.namespace)
         self.deployment(*PASSPHRASE)
-        self.apply()
+        done = self.deployment.deploy(*SETTINGS, *sets)
+        assert done.returncode == 0, done.stdout + done.stderr
         for name, port in PORTS.items():
             where = f"--port={port}", f"--target-port={port}", f"--name=test-{name}", "--type=NodePort"
             self.deployment("expose", "service", "pgpool", *where)
 
     def apply(self, *sets: str) -> None:
         """Apply the manifests with these further settings."""
-        self.deployment.apply(*SETTINGS, f"site.name={self.name}", *sets)
+        self.deployment.apply(*SETTINGS, *self.site_setting, *sets)
 
     def await_rollout(self) -> None:
         """Wait until all instances run with the applied manifests."""
@@ -167,7 +175,7 @@ class Sites:
 
 @contextmanager
 def two_sites(settings: Settings, kubectl: Kubectl, folder: Path, host: str) -> Iterator[Sites]:
-    """Install both sites at once, and remove them afterwards."""
+    """Add a standby site to a running installation with data, as the manual does. Remove both afterwards."""
 
     def deployment(namespace: str) -> OtherDeployment:
         return OtherDeployment(settings, kubectl, folder, namespace, out=namespace)
@@ -175,9 +183,13 @@ def two_sites(settings: Settings, kubectl: Kubectl, folder: Path, host: str) -> 
     repository = SiteRepository(deployment(REPOSITORY))
     east, west = (Site(deployment(f"site-{name}"), host, "", "") for name in ("east", "west"))
     try:
-        for each in (repository, west, east):
-            each.install()
+        repository.install()
+        east.install()
+        east.sql(east.wait_healthy()[0]["name"], f"CREATE TABLE {EARLIER} AS SELECT 'here'")
         east.wait_for_backup()
+        east.apply()
+        east.await_rollout()
+        west.install(*west.site_setting)
         yield Sites(settings, repository, east, west)
     finally:
         for each in (east, west, repository):
