@@ -38,7 +38,7 @@ def test_a_full_primary_switches_over_to_a_standby_with_free_space(
             fill(kubectl, full)
             new = wait_new_primary(target, old, within=DEADLINES.promoted)
             live.wait_steady(DEADLINES.promoted)
-            assert any(f"node {full} has" in warning for warning in status(kubectl, new.name)["warnings"])
+            assert any(f"instance {full} has" in warning for warning in status(kubectl, new.name)["warnings"])
             free_space(kubectl, full)
             assert live.wait_healthy() == []
         eventually(lambda: primary(target).name, lambda name: name == new.name, within=DEADLINES.healthy)
