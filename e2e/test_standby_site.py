@@ -58,6 +58,22 @@ def switch(sites, writers, to):
     return writers.downtime_s()
 
 
+def test_an_idle_standby_makes_at_most_one_request_a_second(sites, measured):
+    """This runs first, because each `switch` command makes the standby poll faster for two minutes."""
+    sites.await_copy()
+    _, standby = sites.roles()
+    addresses = standby.addresses()
+    # Autovacuum still writes in a new cluster, so keep the archive from growing.
+    sites.repository.allow_only(addresses)
+    cut_at = time.monotonic()
+    eventually(standby.state, lambda state: state["lag_s"] < time.monotonic() - cut_at - 2, within=IDLE_S)
+    before, began = sites.repository.requests(addresses), time.monotonic()
+    time.sleep(IDLE_S)
+    rate = (sites.repository.requests(addresses) - before) / (time.monotonic() - began)
+    measured("requests a second", round(rate, 2))
+    assert 0 < rate <= 1
+
+
 def test_a_switch_is_refused_until_the_passwords_are_copied(sites):
     sites.await_copy()
     for command in (["status"], ["switch", "--to=west"]):
@@ -72,20 +88,6 @@ def test_a_switch_is_refused_until_the_passwords_are_copied(sites):
     assert sites.west.deployment.status().returncode == 0
     assert sites.run("take-over", "--at=west", typed="no\n").returncode == 1
     assert sites.roles()[0] is sites.east
-
-
-def test_an_idle_standby_makes_at_most_one_request_a_second(sites, measured):
-    _, standby = sites.roles()
-    addresses = standby.addresses()
-    # Autovacuum still writes in a new cluster, so keep the archive from growing.
-    sites.repository.allow_only(addresses)
-    cut_at = time.monotonic()
-    eventually(standby.state, lambda state: state["lag_s"] < time.monotonic() - cut_at - 2, within=IDLE_S)
-    before, began = sites.repository.requests(addresses), time.monotonic()
-    time.sleep(IDLE_S)
-    rate = (sites.repository.requests(addresses) - before) / (time.monotonic() - began)
-    measured("requests a second", round(rate, 2))
-    assert 0 < rate <= 1
 
 
 def test_ten_switches_lose_nothing_and_copy_nothing(sites, measured):
