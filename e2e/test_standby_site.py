@@ -31,6 +31,7 @@ STEPS = (
     "the copy is sealed",
     "the copy is promoted",
     "this site is active in term",
+    "the copy becomes the primary",
     "the copy becomes a standby",
 )
 GROW = """CREATE TABLE {0} WITH (fillfactor = 10) AS SELECT g, repeat('x', 700) FROM generate_series(1, {1} * 128) g"""

@@ -27,7 +27,7 @@ from ha.postgres.limits.disk_space import should_defer_for_space
 from ha.postgres.monitoring.login_check import SLOW_LOGIN_S, why_replace
 from ha.postgres.monitoring.status import NodeStatus, is_confirmed, primary_of
 from ha.quorum.next_action import StepDown, rank
-from ha.quorum.record import Record
+from ha.quorum.record import GENESIS, Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, is_majority, largest, proposed, sizes_that_count
 from ha.quorum.timeline import position
 from ha.quorum.vote import Facts
@@ -193,6 +193,17 @@ def stuck_lsn(now: Snapshot) -> tuple[int] | None:
 def has_outdated_standby_list(now: Snapshot) -> bool:
     """Return whether this standby is the next to restart with another number of voting instances."""
     return now.is_standby and is_restart_due(now.wanted, now.me, now.known)
+
+
+def must_resume_first_epoch(now: Snapshot) -> bool:
+    """Return whether the first primary, which was cut off and started as a standby, could not win an election.
+
+    Its peers cannot vote before they have cloned it, and its candidacy would end its right to resume.
+    """
+    if not now.record or now.record.promise != GENESIS.leading:
+        return False
+    electors = sum(bool(one and one.whole and isinstance(one.memory, Record)) for one in now.voters.values())
+    return electors + 1 < now.quorum.needed and isinstance(how_to_start(now), Resume)
 
 
 @timed

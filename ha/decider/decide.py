@@ -216,7 +216,9 @@ def reclone_damaged_data(now: Snapshot) -> Action | None:
 
 
 def restart_standby(now: Snapshot) -> Action | None:
-    """Restart a standby that cannot replay, or that runs with outdated parameters."""
+    """Restart a standby that cannot replay, runs with outdated parameters, or must resume as the first primary."""
+    if when.must_resume_first_epoch(now):
+        return Restart("it resumes as primary, because its peers have yet to clone it")
     if when.rereads_partial_record(now.me, now.observation):
         return Step.DROP_PARTIAL_RECORD
     if now.held_s(when.stuck_lsn) > timeouts.STUCK_S:

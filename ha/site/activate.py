@@ -89,6 +89,7 @@ def use_as_first_data(site: SiteState) -> bool:
         instance.voter.persist(replace(instance.voter.record, lineage=record.lineage))
         volume.site_copy.rename(volume.pgdata)
         sync_folder(volume.root)
+        site.step("the copy becomes the primary")
         return True
     restoring = instance.actions.restoring
     if record.marker and instance.settings.backup.lineage != NONE and not (restoring and restoring.target):

@@ -14,7 +14,7 @@ from ha.decider import observe
 from ha.failover import actions
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.monitoring.status import Gone, NodeStatus
-from ha.quorum.record import Epoch, Record, Term
+from ha.quorum.record import GENESIS, NEVER, Epoch, Record, Term
 from ha.quorum.timeline import RejoinMethod
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY, World
 
@@ -23,6 +23,7 @@ ME = NodeStatus("postgres-1", "standby", lsn=101, settled=True, streaming=True, 
 OTHER = NodeStatus("postgres-0", "standby", lsn=100, settled=True, memory=BOUND, following=FIVE)
 AHEAD = replace(OTHER, lsn=102)
 STANDS = replace(OTHER, memory=replace(BOUND, promise=SIX, asking=SIX, holds=frozenset({SIX})))
+CLONED = replace(GENESIS, leading=NEVER)
 LEADER = NodeStatus(
     "postgres-2", "primary", memory=replace(BOUND, leading=FIVE), leads=FIVE, confirming=1, lsn=101
 )
@@ -111,6 +112,29 @@ def test_standbys_take_turns_when_replication_from_a_silent_primary_times_out(
     assert ticks(world, 3, ME, None) == []
     assert ticks(world, after_s - 0.1, ALONE, None) == []
     assert ticks(world, 0.3, ALONE, None) == ["promote 16"]
+
+
+@pytest.mark.parametrize(
+    ("memory", "other", "is_restarted"),
+    [
+        pytest.param(GENESIS, NodeStatus("postgres-0", "empty", whole=False), True, id="an empty peer"),
+        pytest.param(
+            GENESIS, replace(OTHER, role="empty", whole=False, memory=CLONED), True, id="a cloning peer"
+        ),
+        pytest.param(GENESIS, replace(OTHER, memory=CLONED, following=None), False, id="a peer can vote"),
+        pytest.param(GENESIS, None, False, id="it is still cut off"),
+        pytest.param(
+            CLONED, NodeStatus("postgres-0", "empty", whole=False), False, id="it was never primary"
+        ),
+    ],
+)
+def test_the_first_primary_resumes_if_its_peers_cannot_vote_yet(world, memory, other, is_restarted):
+    world.remember(memory)
+    world.instance.voter.following = None
+    world.hear("postgres-0", other)
+    done = ticks(world, 3, ALONE, None)
+    assert any("resumes as primary" in action for action in done) is is_restarted
+    assert not is_restarted or world.instance.voter.record == GENESIS
 
 
 STALLED = replace(LEADER, confirming=0)
