@@ -205,9 +205,12 @@ def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:
     # because the poolers have derived their own verifier from it.
     if verifier := strengthened(password, there.verifier):
         yield Change(item, {}, password=password, verifier=verifier)
-    elif not (before and fits(password, before["verifier"])):
-        is_set = fits(password, there.verifier)
-        yield Change(item, {"verifier": there.verifier}) if is_set else Change(item, {}, password=password)
+    elif before and fits(password, before["verifier"]):
+        return
+    elif fits(password, there.verifier):
+        yield Change(item, {"verifier": there.verifier})
+    else:
+        yield Change(item, {}, password=password)
 
 
 def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Iterator[Change]:
