@@ -141,7 +141,7 @@ def test_a_replay_adopts_limits_that_the_source_raised_after_the_backup(
             raise CommandFailed(["postgres"], 1, "FATAL:  maximum number of prepared transactions reached")
 
     monkeypatch.setattr(tested, "standby_floor", floor)
-    monkeypatch.setattr(tested, "point_at_config", lambda *_: None)
+    monkeypatch.setattr(tested, "prepare_recovery", lambda *_: None)
     monkeypatch.setattr(
         tested, "render_config", lambda _, room: given.append(room["max_prepared_transactions"])
     )
