@@ -22,7 +22,15 @@ from typing import Any
 
 from ha.base.atomic_file import AtomicFile, put, sync_folder
 from ha.base.process import run
+from ha.postgres.data_removal import (
+    NeverAcknowledged,
+    NoKnownCopy,
+    Reason,
+    remove_data,
+    remove_unused_tablespaces,
+)
 from ha.postgres.limits.disk_space import MB, DiskSpace, Reserve, disk_space_of, is_disk_full_error
+from ha.postgres.tablespaces import bytes_in, tablespaces_of
 from ha.postgres.version import major_of, program
 from ha.postgres.wal.wal_names import parse_lsn
 
@@ -40,7 +48,6 @@ __all__ = [
     "newest_timeline",
     "read_control",
     "remove_folder",
-    "remove_unused_tablespaces",
     "tablespaces_of",
 ]
 
@@ -200,6 +207,20 @@ class Volume:
         self.note(rewinding=False)
         self._remove_vote()
 
+    def give_up(self, reason: Reason, beat: Callable[[], None] = lambda: None) -> None:
+        """Make this an empty volume: delete or set aside the data, and remove the vote record. Raises OSError.
+
+        Safe to repeat. A standby site's copy, and data that is already set aside, stay.
+        """
+        if not isinstance(reason, NoKnownCopy):
+            # After a crash, partly deleted data must neither start nor vote.
+            self.disown()
+        for data in (self.pgdata, self.aside):
+            remove_data(data, reason, beat)
+        remove_folder(self.upgrade, beat)
+        self.note(rewinding=False)
+        self._remove_vote()
+
     def disown(self) -> None:
         """Mark the data as unfinished, so that a clone replaces it, and remove the vote record. Raises OSError."""
         self.note(rewinding=True)
@@ -216,8 +237,8 @@ class Volume:
 
     def clear_incoming(self, beat: Callable[[], None] = lambda: None) -> None:
         """Remove the remains of an unfinished clone."""
-        remove_folder(self.incoming, beat)
-        remove_unused_tablespaces(self.spaces, [self.pgdata, self.aside, self.site_copy], beat)
+        remove_data(self.incoming, NeverAcknowledged("an unfinished copy"), beat)
+        remove_unused_tablespaces(self.spaces, beat)
 
     def old_bytes(self, beat: Callable[[], None] = lambda: None) -> int:
         """Return the total size of PGDATA and pgdata.aside in bytes."""
@@ -346,26 +367,6 @@ def newest_timeline(pgdata: Path) -> int:
     return max((int(n[:8], 16) for n in names if re.fullmatch(r"[0-9A-F]{24}(\.partial)?", n)), default=0)
 
 
-def tablespaces_of(data: Path) -> list[Path]:
-    """Return the locations of this data's tablespaces."""
-    links = (data / "pg_tblspc").glob("*")
-    return [Path(os.readlink(link)) for link in links if link.is_symlink()]
-
-
-def bytes_in(data: Path, beat: Callable[[], None] = lambda: None) -> int:
-    """Return how many bytes this data takes with its tablespaces. Files may come and go meanwhile."""
-    total = 0
-    for folder in (data, *tablespaces_of(data)):
-        for at, _, names in os.walk(folder):
-            beat()
-            for name in names:
-                try:
-                    total += os.lstat(os.path.join(at, name)).st_blocks * 512
-                except FileNotFoundError:
-                    continue
-    return total
-
-
 def new_tablespace_paths(root: Path, locations: Mapping[str, int]) -> dict[str, Path]:
     """Map the primary's tablespace locations to new directories for a clone, since the old data may use the same paths.
 
@@ -402,14 +403,3 @@ def discard_data(data: Path, beat: Callable[[], None] = lambda: None, live: Path
             for own in space.glob(TABLESPACE_FOLDER):
                 remove_folder(own, beat)
     remove_folder(data, beat)
-
-
-def remove_unused_tablespaces(root: Path, kept: list[Path], beat: Callable[[], None] = lambda: None) -> None:
-    """Remove the tablespace directories in `root` that no data directory in `kept` uses. Raises OSError."""
-    used = {space for data in kept for space in tablespaces_of(data)}
-    for home in [folder for folder in root.glob("*") if folder.name.isdigit()]:
-        for space in home.iterdir():
-            if space not in used:
-                remove_folder(space, beat)
-        if not any(home.iterdir()):
-            home.rmdir()

@@ -19,8 +19,8 @@ from ha.postgres.data_directory import (
     discard_data,
     logical_slots,
     new_tablespace_paths,
-    remove_unused_tablespaces,
 )
+from ha.postgres.data_removal import remove_unused_tablespaces
 from ha.postgres.limits.disk_space import DiskSpace
 
 
@@ -194,15 +194,15 @@ def test_a_tablespace_of_the_live_data_is_kept(tmp_path: Path) -> None:
 def test_each_clone_gets_new_tablespace_directories_and_unused_ones_are_removed(tmp_path: Path) -> None:
     root = tmp_path / "spaces"
     [(_, first)] = new_tablespace_paths(root, {"/var/fast": 16384}).items()
-    data = data_with_space(tmp_path / "pgdata", first)
+    data_with_space(tmp_path / "pgdata.before", first)
     [(_, second)] = new_tablespace_paths(root, {"/var/fast": 16384}).items()
     assert first != second
     second.mkdir(parents=True)
-    remove_unused_tablespaces(root, [data])
+    remove_unused_tablespaces(root)
     assert (first.exists(), second.parent.exists()) == (True, False)
 
 
 def test_a_missing_data_directory_is_tolerated(tmp_path: Path) -> None:
     assert bytes_in(tmp_path / "pgdata") == 0
     discard_data(tmp_path / "pgdata")
-    remove_unused_tablespaces(tmp_path / "spaces", [tmp_path / "pgdata"])
+    remove_unused_tablespaces(tmp_path / "spaces")
