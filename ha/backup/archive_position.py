@@ -7,16 +7,28 @@ archiving continues with the segment in which a later backup begins. The archive
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from ha.backup.catalog import Stanza
 from ha.postgres.wal.wal_names import Ancestor, Segment, history_name, segment_of
+from ha.quorum.record import Epoch
 
-__all__ = ["KEPT", "end_of", "histories", "kept", "segment_at"]
+__all__ = ["KEPT", "ArchiveTerm", "end_of", "histories", "kept", "segment_at"]
 
 KEPT = 16
 """The number of segments that PostgreSQL keeps by default (wal_keep_size in kube-flask.conf)."""
 AHEAD = 8
 """The most segments that PostgreSQL is expected to write before the agent's next poll. They are kept as a margin."""
+
+
+@dataclass(frozen=True)
+class ArchiveTerm:
+    """One epoch of this primary: its timeline, that timeline's ancestors, and an LSN after the epoch's first write."""
+
+    epoch: Epoch
+    timeline: int
+    before: tuple[Ancestor, ...]
+    begun: int
 
 
 def segment_at(number: int, before: Sequence[Ancestor], timeline: int) -> Segment:

@@ -3,8 +3,7 @@
 PostgreSQL's own archiver would delay every switchover. With `archive_mode` on, a primary that shuts down fills its last
 segment and waits until the standbys have all 16 MB of it.
 
-A lineage is one continuous history of a cluster, and has its own pgBackRest stanza. This code locks the vote record
-only to store the lineage there, so no failover waits for archiving.
+A lineage is one continuous history of a cluster, and has its own pgBackRest stanza.
 """
 
 from __future__ import annotations
@@ -15,34 +14,34 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
-from datetime import UTC, datetime
+from dataclasses import dataclass
 
 import psycopg2
 
-from ha.backup.archive_position import KEPT, end_of, histories, kept, segment_at
-from ha.backup.catalog import Backup, Stanza, is_of_other_data, sound
-from ha.backup.lineage import mint, newest
+from ha.backup.archive_position import KEPT, ArchiveTerm, end_of, histories, kept, segment_at
+from ha.backup.catalog import Backup, Stanza
+from ha.backup.installation_state import InstallationState
+from ha.backup.lineage_choice import LineageChoice
 from ha.backup.parallel_push import WINDOW, in_order, unbroken_end
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.base.atomic_file import put
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
-from ha.databases.platform_tables import ARCHIVE
+from ha.postgres.limits.disk_space import DiskSpace, disk_space_of
 from ha.postgres.monitoring.status import Answers, NodeStatus, primary_of
 from ha.postgres.server import Server
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
 from ha.postgres.wal.timeline_files import ancestors_of
+from ha.postgres.wal.wal_end import segments
 from ha.postgres.wal.wal_names import (
     SEGMENT_BYTES,
-    Ancestor,
     Segment,
     parse_lsn,
     segment_named,
     segment_of,
 )
 from ha.quorum.archivable import may_archive, released
-from ha.quorum.record import Epoch, Record
+from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
 
 __all__ = ["ArchivePosition", "ArchiveTerm", "Archiving"]
@@ -71,20 +70,10 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN current_setting('kube_flask.epoch'
        (SELECT json_object_agg(application_name, flush_lsn) FROM pg_stat_replication WHERE state = 'streaming')
 """
 NO_STANZA = re.compile(r"FileMissingError: .*/archive\.info")
-KNOWN = "SELECT lineage FROM kube_flask.lineages"
+CONFLICT = re.compile(r"already exists in the repo\d* archive with a different checksum")
 BEAT = """
 INSERT INTO kube_flask.heartbeat (at) VALUES (now()) ON CONFLICT (one) DO UPDATE SET at = now()
 """
-
-
-@dataclass(frozen=True)
-class ArchiveTerm:
-    """One epoch of this primary: its timeline, that timeline's ancestors, and an LSN after the epoch's first write."""
-
-    epoch: Epoch
-    timeline: int
-    before: tuple[Ancestor, ...]
-    begun: int
 
 
 @dataclass(frozen=True)
@@ -106,6 +95,14 @@ class Poll:
     flushed: dict[str, int]
 
 
+def _is_short(space: DiskSpace | None) -> bool:
+    return space is not None and space.free * 100 < space.size * MIN_FREE_PERCENT
+
+
+def _keep(count: int) -> str:
+    return f"wal_keep_size = '{count * SEGMENT_BYTES >> 20}MB'\n"
+
+
 class Archiving:
     """Pushes WAL into the archive. It keeps no state on disk, because the archive itself shows where to continue."""
 
@@ -116,6 +113,7 @@ class Archiving:
         server: Server,
         answers: Callable[[], Answers],
         status: Callable[[], NodeStatus],
+        installation: InstallationState,
     ) -> None:
         self._settings = settings
         self._voter = voter
@@ -124,12 +122,17 @@ class Archiving:
         self._status = status
         self.tool = PgBackRest(settings, beat=lambda: self._keep_wal(pushing=True))
         self._wal = settings.volume / "pgdata" / "pg_wal"
+        self._lineages = LineageChoice(settings, voter, server, self.tool, installation)
         self._talk = SqlSession()
         self.term: ArchiveTerm | None = None
         self.lineage = ""
         """The stanza that is written to; empty until it exists."""
         self.continues: tuple[str, ...] = ()
         """The earlier lineages of this data, oldest first."""
+        self.doubt = ""
+        """Why this lineage began although no command asked for it, or ""."""
+        self._conflict = ""
+        """What has shown that another writer uses the stanza, until a new lineage has begun."""
         self.is_open = False
         """Whether the standbys have acknowledged this epoch's first write, so that its WAL may be archived."""
         self.found: Stanza | None = None
@@ -149,16 +152,26 @@ class Archiving:
         self._backing_up = 0
         """The segment in which the running backup began."""
         self._seen, self._kept = 0, KEPT
+        self._oldest = 0
+        """The oldest segment in pg_wal when the agent started. It may be unarchived."""
         self._keeping = threading.Lock()
-        self._calm_at = 0.0
+        self._calm_at, self._restart = 0.0, False
         self.error = ""
         self._failures, self._not_before, self._succeeded_at = 0, 0.0, time.monotonic()
         self._beaten, self._beaten_in = float("-inf"), 0
 
     def prepare(self) -> None:
-        """Before PostgreSQL starts, remove the wal_keep_size that an earlier agent process has set."""
-        # Leave an empty file: every backend would log a missing one at each reload.
-        put(self._settings.run / FILE, "")
+        """Before PostgreSQL starts, have it keep all of its WAL until the agent knows how much of that is archived."""
+        # On a nearly full volume, PostgreSQL may need the space of its old WAL in order to start.
+        is_kept = self._settings.backup.on and not _is_short(disk_space_of(self._settings.volume))
+        numbers = segments(file.name for file in self._wal.glob("*")) if is_kept else []
+        self._oldest = min(numbers, default=0)
+        self._kept = kept(KEPT, max(numbers, default=0) - self._oldest)
+        put(self._settings.run / FILE, _keep(self._kept))
+
+    def begin_again(self, conflict: str = "") -> None:
+        """Choose the lineage again, as a new primary does. With a conflict, a new lineage begins."""
+        self._restart, self._conflict = True, conflict
 
     @property
     def position(self) -> ArchivePosition | None:
@@ -169,7 +182,7 @@ class Archiving:
     @property
     def backlog(self) -> int:
         """The number of segments that are waiting to be archived."""
-        return self._waiting if self.term and not self._is_lost else 0
+        return self._waiting(self._seen) if self.term and not self._is_lost else 0
 
     @property
     def broken(self) -> bool:
@@ -186,7 +199,7 @@ class Archiving:
         return not self._is_lost or self._backing_up > 0
 
     def has(self, backup: Backup) -> bool:
-        """Return whether a backup can be restored, that is, whether all WAL up to its end is archived."""
+        """Return whether archiving has passed a backup's end."""
         return self.archived is not None and backup.last <= self.archived.number
 
     def tick(self) -> None:
@@ -212,20 +225,25 @@ class Archiving:
         self.error = why
         if NO_STANZA.search(why):
             # The repository has been emptied. Begin as a new primary does, which creates the stanza and a full backup.
-            self.term, self.lineage, self.is_open = None, "", False
+            self.begin_again()
+        elif CONFLICT.search(why):
+            self.begin_again("another writer has archived a file of the same name")
 
     def run_once(self) -> None:
         """Archive what is due. Raises CommandFailed, psycopg2.Error, SettingsError, OSError and ValueError."""
         epoch, listed = self._voter.leads, self._voter.started_with
         if epoch is None:
             self.term, self.lineage, self.is_open, self._is_lost = None, "", False, False
+            self._conflict = ""
             self._follow_primary()
             return
         poll = self._poll()
         if poll.epoch != epoch:
             return
-        if self.term is None or self.term.epoch != epoch:
+        if self.term is None or self.term.epoch != epoch or self._restart:
+            self._conflict = self._conflict if self.term and self.term.epoch == epoch else ""
             self.term, self.lineage, self.is_open = self._begin(epoch, poll), "", False
+            self._restart = False
             self._calm_at = time.monotonic() + CALM_S
         if time.monotonic() < self._calm_at:
             return
@@ -266,33 +284,14 @@ class Archiving:
 
     def _stanza(self, term: ArchiveTerm) -> str:
         """Find or create the stanza of this lineage, and find out where its archive ends."""
-        self._server.query(ARCHIVE, dbname="repmgr")
-        known = [name for (name,) in self._server.query(KNOWN, dbname="repmgr")]
-        memory = self._voter.record
-        assert isinstance(memory, Record)
-        lineage = newest([memory.lineage, *known]) or mint(datetime.now(UTC))
-        self.found = self._use(lineage, term, known)
-        if is_of_other_data(self.found, self._status().system_id):
-            lineage = mint(datetime.now(UTC), [lineage])
-            self.found = self._use(lineage, term, known)
-        self.continues = tuple(sorted({memory.lineage, *known} - {"", lineage}))
-        # Run stanza-create only if needed, because each pgBackRest call takes CPU from clients after a failover.
-        if self.found.why or not self.found.archive:
-            self.tool.create(lineage)
-            # The first read may have failed only temporarily, so read again: the archive may already have segments.
-            self.found = self._read_stanza(lineage, term)
-        self._resume(term, self.found)
+        # If this fails, the conflict shows again; if it began a lineage first, it must not begin a second one.
+        conflict, self._conflict = self._conflict, ""
+        chosen = self._lineages.choose(term, self._status().system_id, conflict)
+        lineage = chosen.stanza.lineage
+        self.found, self.continues, self.doubt = chosen
+        self._resume(term, chosen.stanza)
         log.info("decision archive into %s, after %s", lineage, self.archived.name if self.archived else "-")
         return lineage
-
-    def _use(self, lineage: str, term: ArchiveTerm, known: list[str]) -> Stanza:
-        """Record the lineage, configure pgBackRest for it, and return its stanza."""
-        self._note(term.epoch, lineage, known)
-        self.tool.configure(lineage)
-        return self._read_stanza(lineage, term)
-
-    def _read_stanza(self, lineage: str, term: ArchiveTerm) -> Stanza:
-        return sound(self.tool.stanza(lineage), term.before, term.timeline)
 
     def _resume(self, term: ArchiveTerm, stanza: Stanza) -> None:
         begun = Segment(segment_of(term.begun), term.timeline)
@@ -318,17 +317,6 @@ class Archiving:
             backups=[backup.first for backup in stanza.backups],
         )
         return last if end == last.number else segment_at(end, term.before, term.timeline)
-
-    def _note(self, epoch: Epoch, lineage: str, known: list[str]) -> None:
-        """Store the lineage in the vote record, and also in the database, as older releases drop it from the record."""
-        with self._voter.locked():
-            memory = self._voter.record
-            if self._voter.leads == epoch and isinstance(memory, Record) and memory.lineage != lineage:
-                self._voter.persist(replace(memory, lineage=lineage))
-        if lineage not in known:
-            add = "INSERT INTO kube_flask.lineages (lineage) VALUES (%s)"
-            with closing(self._server.connect("repmgr")) as session, session.cursor() as cursor:
-                cursor.execute(add, (lineage,))
 
     def _push_all(self, term: ArchiveTerm, up_to: int) -> None:
         """Archive, in order, each complete segment that ends at or before the acknowledged LSN `up_to`."""
@@ -383,15 +371,13 @@ class Archiving:
         status = self._status()
         return segment_of(max(status.lsn, status.received))
 
-    @property
-    def _waiting(self) -> int:
-        """How many segments PostgreSQL must not remove yet."""
+    def _waiting(self, since: int) -> int:
+        """Return how many segments are unarchived. since: the first one, while the archive's end is unknown."""
         present = self._present
         if self._is_lost:
             # After a gap, the older segments are useless. Keep only those written since a running backup began.
             return present - self._backing_up if self._backing_up else 0
-        self._seen = self._seen or present
-        return max(present - (self.archived.number + 1 if self.archived else self._seen), 0)
+        return max(present - (self.archived.number + 1 if self.archived else since or present), 0)
 
     def _keep_wal(self, *, pushing: bool = False) -> None:
         """Adjust wal_keep_size to the backlog. Standbys do so too, because any of them may become primary.
@@ -401,13 +387,9 @@ class Archiving:
         status = self._status()
         if status.role not in ("primary", "standby"):
             return
-        wanted = kept(self._kept, self._waiting)
-        if (
-            wanted > KEPT
-            and not pushing
-            and status.disk_space
-            and status.disk_space.free * 100 < status.disk_space.size * MIN_FREE_PERCENT
-        ):
+        self._seen = self._seen or self._present
+        wanted = kept(self._kept, self._waiting(self._oldest or self._seen))
+        if wanted > KEPT and not pushing and _is_short(status.disk_space):
             self._give_up()
         elif wanted != self._kept:
             self._set_wal_keep_size(wanted)
@@ -417,7 +399,7 @@ class Archiving:
         with self._keeping, suppress(OSError):
             if wanted == self._kept:
                 return
-            put(self._settings.run / FILE, f"wal_keep_size = '{wanted * SEGMENT_BYTES >> 20}MB'\n")
+            put(self._settings.run / FILE, _keep(wanted))
             self._server.reload()
             self._kept = wanted
 
@@ -426,6 +408,10 @@ class Archiving:
 
         The primary then needs a new backup.
         """
+        if self._oldest and self.archived is None:
+            # Most of the WAL from before the start is usually archived, so first do without that part.
+            self._oldest = 0
+            return
         if self.term and not self._is_lost:
             log.error("dropping WAL that is not archived: less than %d %% is free", MIN_FREE_PERCENT)
         self._is_lost, self._backing_up = self.term is not None, 0

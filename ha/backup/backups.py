@@ -9,15 +9,16 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import replace
 from typing import Any
 
 import psycopg2
 
 from ha.backup.archiving import ArchiveTerm, Archiving
-from ha.backup.catalog import Backup, Stanza, sound
+from ha.backup.catalog import Backup, Stanza, newest_history, sound
+from ha.backup.completeness import Completeness, assess
+from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import began
-from ha.backup.pgbackrest import SESSION, failed
+from ha.backup.pgbackrest import SESSION, failed, stored_segments
 from ha.backup.schedule import due, rescheduled
 from ha.backup.succession import installation_of, left_behind
 from ha.base.process import CommandFailed, back_off_s
@@ -41,6 +42,7 @@ READ_EVERY_S = 3600.0
 NEW_LINEAGE_S = 7 * 86400
 """For how long a new lineage reports the ones that it has left behind. That may well have been deliberate."""
 NO_SPACE = "the last backup is unusable, because the volume had no free space for the WAL written during it"
+NO_WAL = "the last backup is unusable, because the archive lacks some of the WAL written during it"
 LAST = "SELECT extract(epoch FROM max(at))::bigint FROM kube_flask.restore_tests"
 PROVE = "INSERT INTO kube_flask.restore_tests (lineage, behind_s, took_s) VALUES (%s, %s, %s)"
 
@@ -55,19 +57,21 @@ class Backups:
         server: Server,
         answers: Callable[[], Answers],
         status: Callable[[], NodeStatus],
+        installation: InstallationState,
         declared: Callable[[], Mapping[str, Any]] = dict,
     ) -> None:
         self._settings = settings
         self._declared, self._schedule = declared, settings.backup
         self._voter = voter
         self._server = server
-        self.archiving = Archiving(settings, voter, server, answers, status)
-        self._stanza: Stanza | None = None
-        self._first: int | None = None
-        """The earliest time from which point-in-time recovery is possible without a gap."""
+        self.archiving = Archiving(settings, voter, server, answers, status, installation)
+        self._installation = installation
+        self._listing: Completeness | None = None
+        """What the repository had at the last read. A backup counts only once a read has shown all of its WAL."""
         self._read_at = 0.0
         self._proven: int | None = None
         self._left_behind: list[str] = []
+        self._not_continued: dict[str, str] | None = None
         self._asked, self._hurries = "", False
         """`_asked` is the type of a requested backup that is still to be made. `_hurries` skips one back-off for it."""
         self._requests = 0
@@ -100,23 +104,25 @@ class Backups:
     @property
     def status(self) -> dict[str, Any] | None:
         """The state of the backups for /status, with times in Unix seconds; None on all but the primary."""
-        archiving, stanza = self.archiving, self._complete
+        archiving, listing = self.archiving, self._current
         if archiving.term is None:
             return None
         memory = self._voter.record
-        newest, full = (stanza.newest, stanza.newest_full) if stanza else (None, None)
+        stanza = listing.stanza if listing else Stanza("")
+        newest, full = stanza.newest, stanza.newest_full
         return {
             # Until the repository has been read, take the lineage from the agent's stored election state.
             "lineage": archiving.lineage or (memory.lineage if isinstance(memory, Record) else ""),
             "backlog": archiving.backlog,
-            "broken": archiving.broken,
+            "broken": archiving.broken or bool(listing and listing.has_gap),
             "last": newest.ended if newest else None,
             "last_full": full.ended if full else None,
-            "first": self._first,
-            "damaged": [backup.label for backup in (stanza.backups if stanza else ()) if backup.damaged],
+            "first": listing.first if listing else None,
+            "damaged": [backup.label for backup in stanza.backups if backup.damaged],
             "running": self._running or self._awaited,
             "proven": self._proven,
             "left_behind": self._left_behind,
+            "not_continued": self._not_continued if listing else None,
             "request": self._last_request,
             # Archiving and backups usually fail for the same reason, so report it once.
             "error": "; ".join(dict.fromkeys(filter(None, (archiving.error, self._error)))),
@@ -128,7 +134,9 @@ class Backups:
         # Another thread sets the outcome before it clears `_asked`, so read them in the opposite order.
         number, asked, outcome, detail = self._requests, self._asked, self._outcome, ""
         if isinstance(outcome, Backup):
-            state, detail = "done" if self.archiving.has(outcome) else "archiving", outcome.label
+            listing = self._current
+            state = "done" if listing and outcome in listing.stanza.backups else "archiving"
+            detail = outcome.label
         elif outcome is not None:
             state, detail = "failed", outcome
         elif asked:
@@ -138,16 +146,16 @@ class Backups:
         return {"number": number, "state": state, "detail": detail}
 
     @property
-    def _complete(self) -> Stanza | None:
-        """The stanza without the backups whose last WAL is unarchived. They would be useless if this primary failed."""
-        stanza = self._stanza
-        return stanza and replace(stanza, backups=tuple(filter(self.archiving.has, stanza.backups)))
+    def _current(self) -> Completeness | None:
+        """The last listing, unless it is that of a lineage which this primary has left."""
+        listing = self._listing
+        return listing if listing and listing.stanza.lineage == self.archiving.lineage else None
 
     @property
     def _awaited(self) -> str:
         """The type of a finished backup whose WAL is not archived yet, or "" if there is none."""
-        made = self._stanza.backups if self._stanza else ()
-        return next((KINDS[not each.full] for each in made if not self.archiving.has(each)), "")
+        listing = self._current
+        return next((KINDS[not each.full] for each in (listing.awaited if listing else ())), "")
 
     def tick(self) -> None:
         """Make a backup if one is due; back off after a failure."""
@@ -163,18 +171,21 @@ class Backups:
         term = archiving.term
         if term is None or not archiving.is_open:
             # A new primary keeps a request until it has opened the archive.
-            self._stanza, self._asked = None, self._asked if term else ""
+            self._listing, self._asked = None, self._asked if term else ""
             return
         if time.monotonic() < self._not_before and not self._hurries:
             return
         self._hurries = False
-        if self._stanza is None or time.monotonic() - self._read_at > READ_EVERY_S:
-            self._read(term, archiving.found if self._stanza is None else None)
-        complete = self._complete
-        assert complete is not None
-        if self._awaited and not archiving.broken:
+        self._installation.watch_source(archiving.tool, archiving.lineage, archiving.continues)
+        listing = self._current
+        if listing is None:
+            listing = self._read(term, archiving.found)
+        elif time.monotonic() - self._read_at > READ_EVERY_S or any(map(archiving.has, listing.awaited)):
+            listing = self._read(term)
+        if listing.awaited and not (archiving.broken or listing.has_gap):
             return
-        kind = due(self._schedule, complete, time.time(), broken=archiving.broken)
+        complete = listing.stanza
+        kind = due(self._schedule, complete, time.time(), broken=archiving.broken or listing.has_gap)
         # A due full backup outranks a request, because an incremental backup needs a full one as its base.
         kind = self._asked if self._asked and kind != "full" else kind
         if kind:
@@ -191,24 +202,38 @@ class Backups:
             values = (new.every_h, new.full_every_d, new.keep_d)
             log.info("backups are now made every %d h, in full every %d days, kept for %d days", *values)
 
-    def _read(self, term: ArchiveTerm, found: Stanza | None = None) -> None:
-        """Read the stanza, unless it is given as `found`, and the time of the last restore test."""
-        tool = self.archiving.tool
-        stanza = found or sound(tool.stanza(self.archiving.lineage), term.before, term.timeline)
-        self._first = tool.unbroken_since(stanza, self.archiving.archived)
-        self._left_behind = self._find_left_behind()
-        self._stanza, self._read_at = stanza, time.monotonic()
+    def _read(self, term: ArchiveTerm, found: Stanza | None = None) -> Completeness:
+        """Read the stanza, unless it is given as `found`, list its WAL, and read the time of the last restore test."""
+        archiving = self.archiving
+        tool, up_to = archiving.tool, archiving.archived
+        stanza = found or sound(tool.stanza(archiving.lineage), term.before, term.timeline)
+        if stanza.why:
+            raise OSError(stanza.why)
+        names = tool.names(stanza, "--recurse") if stanza.backups else {}
+        if (timeline := newest_history(names)) > term.timeline:
+            archiving.begin_again(why := f"another writer has archived the timeline {timeline}")
+            raise OSError(why)
+        listing = assess(stanza, stored_segments(stanza, names), term, up_to.number if up_to else 0)
+        self._compare_lineages()
+        self._listing, self._read_at = listing, time.monotonic()
+        if isinstance(self._outcome, Backup) and self._outcome not in listing.usable:
+            self._outcome = NO_WAL
         self._server.query(RESTORE_TESTS, dbname="repmgr")
         [(self._proven,)] = self._server.query(LAST, dbname="repmgr")
+        return listing
 
-    def _find_left_behind(self) -> list[str]:
-        """Return the lineages that this cluster has recently skipped, by an empty start or by an older restore."""
+    def _compare_lineages(self) -> None:
+        """Find the lineages that this cluster has recently skipped, or left because its data does not continue them."""
         archiving = self.archiving
         start = began(archiving.lineage)
-        if start is None or time.time() - start.timestamp() > NEW_LINEAGE_S:
-            return []
-        stanzas, installation = archiving.tool.stanzas(), installation_of(self._settings)
-        return left_behind(stanzas, installation, archiving.lineage, archiving.continues)
+        is_new = start is not None and time.time() - start.timestamp() <= NEW_LINEAGE_S
+        stanzas = archiving.tool.stanzas() if is_new else []
+        installation = installation_of(self._settings)
+        self._left_behind = left_behind(stanzas, installation, archiving.lineage, archiving.continues)
+        left = [one.lineage for one in stanzas if one.backups and (one.lineage,) == archiving.continues[-1:]]
+        self._not_continued = (
+            {"lineage": left[0], "why": archiving.doubt} if left and archiving.doubt else None
+        )
 
     def _make(self, term: ArchiveTerm, kind: str, *, now: bool) -> None:
         self._running = kind
@@ -219,30 +244,38 @@ class Backups:
             # Until the first checkpoint after a promotion, pg_control has the old timeline and pgBackRest refuses.
             with suppress(psycopg2.Error):
                 self._server.query("CHECKPOINT")
+        earlier, owner = self._listing.usable if self._listing else (), self._installation.now
+        command = archiving.tool.backup(
+            archiving.lineage,
+            kind,
+            self._schedule.keep_d,
+            now=now,
+            owner=owner,
+            continues=archiving.continues,
+        )
         try:
             run_copy(
-                archiving.tool.backup(
-                    archiving.lineage, kind, self._schedule.keep_d, now=now, continues=archiving.continues
-                ),
+                command,
                 beat=lambda: None,
                 env=SESSION,
                 unwanted=lambda: (
                     None if self._voter.leads == term.epoch else "this instance is no longer primary"
                 ),
             )
-            self._read(term)
+            listing = self._read(term)
         except Abandoned as why:
             log.info("gave up the backup: %s", why)
             return
         else:
             log.info("backed up in %.0f s", time.monotonic() - begun)
-            self._record_backup()
+            self._record_backup(next((one for one in listing.usable if one not in earlier), None))
         finally:
             self._running = ""
 
-    def _record_backup(self) -> None:
-        made = self._stanza.newest if self._stanza else None
-        if made and not self.archiving.backed_up(made.first):
+    def _record_backup(self, made: Backup | None) -> None:
+        if made is None:
+            self._record_failure(NO_WAL)
+        elif not self.archiving.backed_up(made.first):
             self._record_failure(NO_SPACE)
         else:
             self._failures, self._error = 0, ""

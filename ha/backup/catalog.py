@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
 from ha.backup.failure import failed
+from ha.backup.installation import Installation, Place, Standing
 from ha.backup.recovery_target import RecoveryPoint, shown
 from ha.postgres.wal.wal_names import Ancestor, Segment, has_diverged, parse_lsn, segment_named
 
@@ -38,7 +39,7 @@ __all__ = [
 COMMIT = re.compile(r"\b(?:COMMIT|ABORT)\b\D*(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)?) UTC")
 """Matches the end of a transaction in a line of pg_waldump whose time zone is UTC."""
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
-INSTALLATION, CONTINUES = "kube-flask-installation", "kube-flask-continues"
+INSTALLATION, CONTINUES, OWNER = "kube-flask-installation", "kube-flask-continues", "kube-flask-owner"
 """The keys of the pgBackRest annotations that each backup gets. Older releases neither write nor read them."""
 LOOK_BACK = 16
 """The search for a commit reads every one of this many last segments.
@@ -86,6 +87,8 @@ class Stanza:
     """The installation that made the backups, or "" if none of them says so."""
     continues: tuple[str, ...] = ()
     """The earlier lineages that this one's data has gone through, oldest first."""
+    owner: Installation | None = None
+    """The identity of the installation that made the last backup; None if that ran an older release."""
 
     @property
     def major(self) -> int | None:
@@ -105,9 +108,11 @@ class Stanza:
         )
 
 
-def annotation_options(installation: str, continues: Sequence[str]) -> list[str]:
-    """Return the options with which a backup records where its lineage comes from."""
-    values = {INSTALLATION: installation, CONTINUES: ",".join(continues)}
+def annotation_options(owner: Installation, continues: Sequence[str]) -> list[str]:
+    """Return the options with which a backup records who owns its lineage, and where that comes from."""
+    name, *evidence = owner.place
+    identity = ",".join([owner.id, owner.standing, *evidence]) if owner.id else ""
+    values = {INSTALLATION: name, CONTINUES: ",".join(continues), OWNER: identity}
     return [f"--annotation={key}={value}" for key, value in values.items() if value]
 
 
@@ -146,7 +151,18 @@ def _stanza(raw: dict[str, Any]) -> Stanza:
     backups = tuple(map(_made, raw["backup"]))
     notes = {key: value for made in raw["backup"] for key, value in (made.get("annotation") or {}).items()}
     origin = notes.get(INSTALLATION, ""), tuple(filter(None, notes.get(CONTINUES, "").split(",")))
-    return Stanza(str(raw["name"]), backups, str(newest.get("id", "")), last, why, system_id, *origin)
+    folder = str(newest.get("id", ""))
+    return Stanza(str(raw["name"]), backups, folder, last, why, system_id, *origin, _owner(notes))
+
+
+def _owner(notes: Mapping[str, str]) -> Installation | None:
+    try:
+        identity, standing, account, cluster, *_ = notes.get(OWNER, "").split(",")
+        return Installation(
+            identity, Place(notes.get(INSTALLATION, ""), account, cluster), Standing(standing)
+        )
+    except ValueError:
+        return None
 
 
 def _made(raw: dict[str, Any]) -> Backup:
@@ -214,11 +230,14 @@ def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
     Gaps arise when the repository is unreachable for so long that the volume has no space for more WAL.
     """
     made = sorted(stanza.backups, key=lambda each: each.ended)
-    found = [
-        (tuple(each for each in made if run[0].number <= each.first and each.last <= run[-1].number), run)
-        for run in _runs(archived)
-    ]
+    found = [(tuple(each for each in made if _has_wal(run, each)), run) for run in _runs(archived)]
     return [Span(backups, tuple(run)) for backups, run in found if backups]
+
+
+def _has_wal(run: Sequence[Segment], backup: Backup) -> bool:
+    """Return whether a run has the backup's WAL. An earlier timeline's segment of the same number does not."""
+    is_within = run[0].number <= backup.first <= backup.last <= run[-1].number
+    return is_within and run[backup.last - run[0].number].timeline >= backup.timeline
 
 
 def unbroken_since(stanza: Stanza, archived: Collection[Segment]) -> int | None:

@@ -35,13 +35,13 @@ from ha.backup.catalog import (
     spans,
     stanzas,
     target_timeline,
-    unbroken_since,
 )
 from ha.backup.failure import failed
+from ha.backup.installation import Installation
 from ha.backup.lineage import began
 from ha.backup.recovery_target import RecoveryPoint, shown
 from ha.backup.signature import Keys
-from ha.backup.succession import History, installation_of
+from ha.backup.succession import History
 from ha.base.atomic_file import put
 from ha.base.credentials import decoded
 from ha.base.process import run
@@ -49,7 +49,7 @@ from ha.base.settings import Settings, SettingsError
 from ha.net.tls import ca_file
 from ha.postgres.sessions.platform_sessions import HOME, options
 from ha.postgres.version import program
-from ha.postgres.wal.wal_names import Segment, ancestors, history_name, parse_lsn, segment_named
+from ha.postgres.wal.wal_names import Ancestor, Segment, ancestors, history_name, parse_lsn, segment_named
 
 __all__ = [
     "FOLDER",
@@ -270,7 +270,14 @@ class PgBackRest:
         self._run("stanza-create", lineage=lineage)
 
     def backup(
-        self, lineage: str, kind: str, keep_d: int, *, now: bool, continues: Sequence[str] = ()
+        self,
+        lineage: str,
+        kind: str,
+        keep_d: int,
+        *,
+        now: bool,
+        owner: Installation,
+        continues: Sequence[str] = (),
     ) -> list[str]:
         """Return the low-priority command for a `full` or `incr` backup. Run it with the environment SESSION.
 
@@ -282,7 +289,7 @@ class PgBackRest:
         # off, because pgBackRest compares only sizes and timestamps. Another instance's files may match in both and
         # still have other content.
         words = (f"--type={kind}", fast, "--no-archive-check", "--no-resume", "backup")
-        origin = annotation_options(installation_of(self._settings), continues)
+        origin = annotation_options(owner, continues)
         return [
             "nice",
             "-n",
@@ -326,7 +333,7 @@ class PgBackRest:
         for stanza in self.stanzas():
             if start := began(stanza.lineage):
                 last = (
-                    self._names(stanza, within=f"/{stanza.last.name[:FOLDER_DIGITS]}") if stanza.last else {}
+                    self.names(stanza, within=f"/{stanza.last.name[:FOLDER_DIGITS]}") if stanza.last else {}
                 )
                 times = (about["time"] for about in last.values() if "time" in about)
                 found.append(History(stanza, max(times, default=start.timestamp())))
@@ -334,7 +341,7 @@ class PgBackRest:
 
     def timeline(self, stanza: Stanza) -> str:
         """Return the recovery_target_timeline for a replay of this stanza."""
-        return target_timeline(self._names(stanza))
+        return target_timeline(self.names(stanza))
 
     def spans(self, stanza: Stanza, wanted: RecoveryPoint | None = None) -> list[Span]:
         """Return the stanza's restorable spans, oldest first.
@@ -344,7 +351,7 @@ class PgBackRest:
         """
         if stanza.why or not stanza.backups:
             return []
-        listed = self._names(stanza, "--recurse")
+        listed = self.names(stanza, "--recurse")
         files = stored_segments(stanza, listed)
         found = spans(self._sound(stanza, newest_history(listed)), files)
         if wanted is not None and wanted.at is None:
@@ -355,24 +362,25 @@ class PgBackRest:
     def stored(self, stanza: Stanza, segments: Sequence[Segment]) -> list[Segment]:
         """Return those of the segments that are in the archive. It lists only their folders."""
         folders = {segment.name[:FOLDER_DIGITS] for segment in segments}
-        names = {_file(path) for folder in folders for path in self._names(stanza, within=f"/{folder}")}
+        names = {_file(path) for folder in folders for path in self.names(stanza, within=f"/{folder}")}
         return [segment for segment in segments if segment.name in names]
 
-    def unbroken_since(self, stanza: Stanza, up_to: Segment | None) -> int | None:
-        """Return the Unix time from which point-in-time recovery has no gap, or None without a backup.
+    def checksum(self, stanza: Stanza, segment: Segment) -> str:
+        """Return the SHA-1 of an archived segment, which is part of its name. Raises OSError if it is not listed."""
+        for name in self.names(stanza, within=f"/{segment.name[:FOLDER_DIGITS]}"):
+            if _file(name) == segment.name:
+                return name.partition("-")[2].partition(".")[0]
+        raise OSError(f"{segment.name} is no longer in the archive")
 
-        Segments after `up_to` are ignored, because their uploads may be running and finish in any order.
-        """
-        if not stanza.backups:
-            return None
-        files = stored_segments(stanza, self._names(stanza, "--recurse"))
-        return unbroken_since(stanza, [one for one in files if up_to is None or one.number <= up_to.number])
+    def ancestors(self, stanza: Stanza, timeline: int) -> tuple[Ancestor, ...]:
+        """Return a timeline's ancestors according to its history file in the archive."""
+        return ancestors(self._run("repo-get", f"{_archive(stanza)}/{history_name(timeline)}"))
 
     def has_point(
         self, stanza: Stanza, of: Sequence[Span], name: str, say: Callable[[str], None] = lambda text: None
     ) -> bool:
         """Return whether a restore point of that name can be reached. For an unknown name, this reads all WAL."""
-        files = stored_segments(stanza, self._names(stanza, "--recurse"))
+        files = stored_segments(stanza, self.names(stanza, "--recurse"))
         return any(
             self._search(
                 [files[one] for one in reversed(span.wal) if one.number >= span.backups[0].last],
@@ -387,7 +395,7 @@ class PgBackRest:
         self, stanza: Stanza, first: Backup, name: str, say: Callable[[str], None] = lambda text: None
     ) -> bool:
         """Return whether the WAL that is left from before the end of the first backup has that restore point."""
-        files = stored_segments(stanza, self._names(stanza, "--recurse"))
+        files = stored_segments(stanza, self.names(stanza, "--recurse"))
         early = sorted((one for one in files if one.number <= first.last), key=lambda one: -one.number)
         return self._search([files[one] for one in early], name, say)
 
@@ -411,12 +419,9 @@ class PgBackRest:
 
     def _sound(self, stanza: Stanza, timeline: int) -> Stanza:
         """Leave out the backups that end on an abandoned branch. `timeline` is the newest history file's, or 0."""
-        if not timeline:
-            return stanza
-        history = self._run("repo-get", f"{_archive(stanza)}/{history_name(timeline)}")
-        return sound(stanza, ancestors(history), timeline)
+        return sound(stanza, self.ancestors(stanza, timeline), timeline) if timeline else stanza
 
-    def _names(self, stanza: Stanza, *options: str, within: str = "") -> dict[str, dict[str, float]]:
+    def names(self, stanza: Stanza, *options: str, within: str = "") -> dict[str, dict[str, float]]:
         """List the stanza's archive, or the folder `within` it, by relative paths."""
         listed: dict[str, dict[str, float]] = json.loads(
             self._run("--output=json", *options, "repo-ls", _archive(stanza) + within)

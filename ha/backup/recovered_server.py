@@ -19,6 +19,7 @@ from ha.base.process import CommandFailed, ends, stop
 from ha.base.settings import Settings
 from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.cloning.private_server import is_ready, private_server
+from ha.postgres.server import NO_JOBS
 from ha.postgres.sessions.platform_sessions import options
 
 __all__ = ["STOP_S", "Connect", "important", "recovered_server"]
@@ -34,8 +35,8 @@ A login that times out fails the restore.
 STOP_S = 600.0
 """The timeout for stopping PostgreSQL after the replay. It is long, because the shutdown writes a checkpoint."""
 LAST_LINES = 5
-ALONE = {"synchronous_standby_names": "", "max_logical_replication_workers": "0"}
-"""Wait for no standby, and start no subscription, which would consume changes meant for the source of the copy."""
+ALONE = {"synchronous_standby_names": "", **NO_JOBS}
+"""Wait for no standby, and start no subscription or pg_cron job."""
 
 Connect = Callable[[str], psycopg2.extensions.connection]
 """Opens a superuser session in one of the copy's databases."""

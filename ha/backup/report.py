@@ -8,6 +8,7 @@ from typing import Any
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
+from ha.backup.installation_report import installation_warnings
 from ha.backup.lineage import began
 from ha.base.settings import Backup
 from ha.net.http import PREFIX
@@ -40,7 +41,8 @@ def line(nodes: Iterable[Mapping[str, Any]], now: float) -> str | None:
         return None
     if status["last"] is None:
         return f"backups: {'the first one is being made' if status['running'] else 'none yet'}"
-    parts = [f"last {age(now - status['last'])} ago, full {age(now - status['last_full'])} ago"]
+    full = f", full {age(now - status['last_full'])} ago" if status["last_full"] else ""
+    parts = [f"last {age(now - status['last'])} ago{full}"]
     parts += [f"point-in-time recovery for the last {age(now - status['first'])}"]
     parts += [f"{status['backlog']} WAL segments to archive"] if status["backlog"] > 1 else []
     tested = status["proven"]
@@ -50,10 +52,15 @@ def line(nodes: Iterable[Mapping[str, Any]], now: float) -> str | None:
 
 def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -> list[str]:
     """Return the warnings about backups."""
-    status = backup_status(nodes)
+    nodes = list(nodes)
+    status, messages = backup_status(nodes), installation_warnings(nodes)
     if status is None:
-        return []
-    messages = []
+        return messages
+    if (left := status.get("not_continued")) and not messages:
+        messages.append(
+            f"backups go to the new lineage {status['lineage']}, because this data does not continue "
+            f"{left['lineage']}: {left['why']}. `ha restore --at latest --lineage {left['lineage']}` returns to that"
+        )
     if status["error"]:
         messages.append(f"backups: {status['error']}")
     # The status of an older agent lacks this key.

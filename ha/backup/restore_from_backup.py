@@ -19,6 +19,7 @@ from pathlib import Path
 
 from ha.backup.catalog import Backup, Span, Stanza, choose
 from ha.backup.empty_start import EmptyStart
+from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import mint
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovered_server import Connect, recovered_server
@@ -26,6 +27,7 @@ from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.backup.succession import CURRENT, NONE, current, installation_of, newer_data_warning
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
+from ha.databases.platform_tables import ARCHIVE, OWN_LINEAGE
 from ha.postgres.cloning.clone import run_copy
 from ha.postgres.cloning.private_server import prepare_recovery
 from ha.postgres.config.alter_system import AlterSystem, read_table, standby_floor
@@ -58,13 +60,13 @@ USELESS = (
 )
 """The errors of PostgreSQL and pgBackRest for a backup that ends on an abandoned branch or after the target."""
 TARGET = "restore.json"
-OWN = """
-CREATE TABLE IF NOT EXISTS kube_flask.lineages (
-    lineage text PRIMARY KEY, at timestamptz NOT NULL DEFAULT now());
+OWN = f"""
+{ARCHIVE};
 ALTER TABLE kube_flask.lineages ADD COLUMN IF NOT EXISTS origin text;
 DELETE FROM kube_flask.epochs;
 DELETE FROM repmgr.nodes;
-INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%s, %s) ON CONFLICT DO NOTHING;
+INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%(lineage)s, %(origin)s) ON CONFLICT DO NOTHING;
+{OWN_LINEAGE};
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 """
 """Detaches the restored data from its source: removes the source's election history, repmgr nodes and slots."""
@@ -129,10 +131,10 @@ def intact_first(chosen: Sequence[Backup], spans: Sequence[Span]) -> list[Backup
     return sorted(chosen, key=lambda backup: (-span_of.get(backup, 0), backup.damaged))
 
 
-def detach(data: Path, connect: Connect, lineage: str, origin: str) -> None:
-    """Make recovered data the beginning of a cluster that writes `lineage`. Raises psycopg2.Error and OSError."""
+def detach(data: Path, connect: Connect, lineage: str, origin: str, owner: str) -> None:
+    """Make recovered data that of the installation `owner`, which writes `lineage`. Raises psycopg2.Error, OSError."""
     with closing(connect(HOME)) as session, session.cursor() as cursor:
-        cursor.execute(OWN, (lineage, origin))
+        cursor.execute(OWN, {"lineage": lineage, "origin": origin, "owner": owner, "doubt": ""})
         # Take the ALTER SYSTEM settings from the agents' table of parameters, which was replayed with the data.
         # postgresql.auto.conf is only as recent as the backup.
         AlterSystem(data, connect).follow(read_table(session))
@@ -148,7 +150,10 @@ class Restoring:
         beat: Callable[[], None],
         ending: threading.Event,
         look: Callable[[Path, Connect], None] = lambda folder, connect: None,
+        installation: InstallationState | None = None,
     ) -> None:
+        """`installation` is that of the agent. A scratch pod has none."""
+        self._installation = installation
         self._settings = settings
         self._volume = volume
         self._beat = beat
@@ -203,6 +208,8 @@ class Restoring:
                 )
                 continue
             break
+        if self._installation:
+            self._installation.restored(stanza, self.tool, is_in_place=self._volume.before.exists())
         self._volume.adopt_incoming()
         (self._volume.root / TARGET).unlink(missing_ok=True)
 
@@ -268,7 +275,8 @@ class Restoring:
             with closing(connect(HOME)) as session, session.cursor() as cursor:
                 cursor.execute(KNOWN)
                 lineage = mint(datetime.now(UTC), [name for (name,) in cursor.fetchall()])
-            detach(data, connect, lineage, f"{stanza.lineage} at {wanted}")
+            owner = self._installation.now.id if self._installation else ""
+            detach(data, connect, lineage, f"{stanza.lineage} at {wanted}", owner)
             if str(wanted) == "latest" and self._ends_early(stanza, connect):
                 log.error("the archive of %s has a hole: later changes cannot be restored", stanza.lineage)
             self._look(folder, connect)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from ha.backup.catalog import Stanza
+from ha.backup.installation import Standing
 from ha.backup.lineage import LINEAGE, began, newest
 from ha.backup.recovery_target import shown
 from ha.base.settings import Settings
@@ -93,14 +94,22 @@ def possibly_own(stanzas: Iterable[Stanza], installation: str) -> list[Stanza]:
     ]
 
 
+def _is_copy(history: History) -> bool:
+    return history.stanza.owner is not None and history.stanza.owner.standing is Standing.COPY
+
+
 def _replaces(new: History, old: History) -> bool:
     """Return whether an installation has gone on from `old` to `new`. That may be by a restore of their ancestor."""
+    if _is_copy(new) and not _is_copy(old):
+        return False
     is_same_installation = old.stanza.installation in ("", new.stanza.installation)
     return is_same_installation and bool(new.family & old.family) and old.ended_before(new)
 
 
 def _is_rival(other: History, own: History) -> bool:
     """Return whether the data that the operator wants may be in `other`, which does not name this installation."""
+    if _is_copy(other):
+        return False
     if other.stanza.installation:
         # The installation may have moved to another namespace, or `own` may be an outdated copy of `other`.
         return bool(other.family & own.family) and other.written > own.written + OUTLIVED_S

@@ -43,6 +43,7 @@ MAX_VOTERS, MAX_READ_REPLICAS = 5, 4
 READER = "-reader"
 """The read replicas' StatefulSet and Service are named like those of the voting instances, plus this suffix."""
 TLS_MODES = ("disable", "prefer", "require")
+PURPOSES = ("copy", "replacement")
 RETIRED = {
     "timing.child_nodes_disconnect_s",
     *(f"pgpool.health_check_{name}" for name in ("period_s", "timeout_s", "max_retries", "retry_delay_s")),
@@ -204,6 +205,10 @@ class Settings:
     move: dict[str, Any] | None = None
     """The source and the databases of a migration (ha/move/), as synth/settings/move.py writes them."""
     site: Site | None = None
+    restore_purpose: str = ""
+    """`copy` or `replacement` if an operator has said how this installation relates to the source of its data."""
+    restore_run_jobs: bool = False
+    """Whether a copy runs its subscriptions and pg_cron jobs."""
 
     @property
     def store_is_ours(self) -> bool:
@@ -321,6 +326,8 @@ class Settings:
             tls=_section(Tls, raw, "tls", source) if "tls" in raw else Tls(),
             move=_get(raw, "move", dict, source) if "move" in raw else None,
             site=_section(Site, raw, "site", source) if "site" in raw else None,
+            restore_purpose=_get(raw, "restore_purpose", str, source) if "restore_purpose" in raw else "",
+            restore_run_jobs=raw.get("restore_run_jobs") is True,
         )
         settings._check(source)
         return settings
@@ -328,6 +335,9 @@ class Settings:
     def _check(self, source: str) -> None:
         if self.tls.mode not in TLS_MODES:
             raise SettingsError(f"{source}: tls.mode is {self.tls.mode!r}; known are {', '.join(TLS_MODES)}")
+        if self.restore_purpose not in ("", *PURPOSES):
+            known = ", ".join(PURPOSES)
+            raise SettingsError(f"{source}: restore_purpose is {self.restore_purpose!r}; known are {known}")
         count = len(self.members)
         if count != len({m.name for m in self.members}):
             raise SettingsError(f"{source}: members names an instance twice")

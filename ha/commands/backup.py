@@ -16,6 +16,7 @@ from rich.table import Table
 
 from ha.backup.catalog import Span, Stanza, reachable
 from ha.backup.catch_up import catch_up
+from ha.backup.installation_report import why_not_deletable
 from ha.backup.lineage import recorded
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovery_target import shown
@@ -98,7 +99,8 @@ def backups(settings: Settings) -> int:
         console.print(_summary(stanza, restorable[stanza.lineage]), highlight=False, markup=False)
         if stanza.installation:
             origin = f", continues {stanza.continues[-1]}" if stanza.continues else ""
-            console.print(f"of {stanza.installation}{origin}", highlight=False, markup=False)
+            owner = f" ({stanza.owner.standing} {stanza.owner.id})" if stanza.owner else ""
+            console.print(f"of {stanza.installation}{origin}{owner}", highlight=False, markup=False)
         if stanza.backups:
             console.print(_table(stanza, restorable[stanza.lineage]))
     if not stanzas:
@@ -151,14 +153,17 @@ def _table(stanza: Stanza, spans: list[Span]) -> Table:
 def forget(settings: Settings, lineage: str, prompt: Callable[[str], str] = input) -> int:
     """Delete the pgBackRest stanza of a former lineage after confirmation. Refuse to delete the current lineage."""
     settings.secrets.require("read_token")
-    status = backup_status(collect(settings).nodes)
+    nodes = collect(settings).nodes
+    status = backup_status(nodes)
     if status is None or status["lineage"] in ("", lineage):
         why = "it is the current lineage" if status else "no primary reports the current lineage"
         return _refused("backups", f"{lineage} was not deleted: {why}")
     tool = reader(settings)
     try:
-        if lineage not in [stanza.lineage for stanza in tool.stanzas()]:
+        if (stanza := next((one for one in tool.stanzas() if one.lineage == lineage), None)) is None:
             return _refused("backups", f"there is no lineage {lineage}; `ha backups` lists them")
+        if refusal := why_not_deletable(nodes, stanza):
+            return _refused("backups", f"{lineage} was not deleted: {refusal}")
         print(f"All backups and WAL of {lineage} will be deleted. It can then no longer be restored.")
         if refusal := why_not_confirmed(lineage, prompt):
             return _refused("backups", refusal)

@@ -101,7 +101,7 @@ class Databases:
         connect: Callable[[str], psycopg2.extensions.connection],
     ) -> None:
         self._source, self._secrets, self._connect = source, secrets, connect
-        self._copies, self._grants = SecretCopies(secrets.api), ObjectGrants()
+        self.copies, self._grants = SecretCopies(secrets.api), ObjectGrants()
         self._leads: Epoch | None = None
         self._wanted: tuple[Declared, Mapping[str, str]] | None = None
         self._refreshed_in: Epoch | None = None
@@ -125,7 +125,7 @@ class Databases:
         """One message for each declared item that this primary could not apply."""
         if self._leads is None:
             return ()
-        of_secrets = *self._secrets.problems.lines, *self._copies.problems.lines
+        of_secrets = *self._secrets.problems.lines, *self.copies.problems.lines
         return (*filter(None, [self.own_trouble]), *of_secrets, *self._problems.lines)
 
     def passwords(self) -> dict[str, str]:
@@ -145,11 +145,11 @@ class Databases:
         if leads != self._refreshed_in:
             # The primary has changed. Reread all Secrets, so that no password cached before then is applied again.
             self._secrets.hurry(declared.roles)
-            self._copies.forget()
+            self.copies.forget()
             self._refreshed_in = leads
         if leads is not None:
             self._secrets.refresh(declared.roles, update_keys=True)
-            self._copies.refresh(declared.roles, self._secrets.values)
+            self.copies.refresh(declared.roles, self._secrets.values)
         return (declared, self._secrets.passwords(declared.roles)) != before
 
     def follow(self, me: NodeStatus) -> None:

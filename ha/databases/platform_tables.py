@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-__all__ = ["APPLIED", "ARCHIVE", "RESTORE_TESTS", "TABLES"]
+__all__ = ["APPLIED", "ARCHIVE", "OWN_LINEAGE", "RESTORE_TESTS", "TABLES"]
 
 EPOCHS = """
 CREATE SCHEMA IF NOT EXISTS kube_flask;
@@ -17,8 +17,15 @@ CREATE TABLE IF NOT EXISTS kube_flask.applied (
 ARCHIVE = """
 CREATE TABLE IF NOT EXISTS kube_flask.lineages (
     lineage text PRIMARY KEY, at timestamptz NOT NULL DEFAULT now());
+CREATE TABLE IF NOT EXISTS kube_flask.owners (lineage text PRIMARY KEY, owner text NOT NULL, doubt text NOT NULL);
 CREATE TABLE IF NOT EXISTS kube_flask.heartbeat (one boolean PRIMARY KEY DEFAULT true CHECK (one), at timestamptz)
 """
+OWN_LINEAGE = """
+INSERT INTO kube_flask.lineages (lineage) VALUES (%(lineage)s) ON CONFLICT DO NOTHING;
+INSERT INTO kube_flask.owners VALUES (%(lineage)s, %(owner)s, %(doubt)s)
+    ON CONFLICT (lineage) DO UPDATE SET owner = excluded.owner
+"""
+"""Records which installation writes a lineage. `doubt` is why it left the previous one unasked, or empty."""
 RESTORE_TESTS = """
 CREATE TABLE IF NOT EXISTS kube_flask.restore_tests (
     at timestamptz PRIMARY KEY DEFAULT now(), lineage text NOT NULL, behind_s integer, took_s integer)
@@ -31,6 +38,7 @@ TABLES = {
     "kube_flask.parameters": "CREATE TABLE IF NOT EXISTS kube_flask.parameters"
     " (name text PRIMARY KEY, setting text NOT NULL)",
     "kube_flask.lineages": ARCHIVE,
+    "kube_flask.owners": ARCHIVE,
     "kube_flask.restore_tests": RESTORE_TESTS,
 }
 """All of the agents' tables.

@@ -25,8 +25,8 @@ from ha.net.kubernetes import PART_OF, ApiError, KubernetesApi
 __all__ = ["OtherNamespaces", "SecretCopies", "may_write"]
 
 log = logging.getLogger("ha.declared")
-COPY_OF, LOGIN = "kube-flask/copy-of", "kube-flask/login"
-"""The annotations of a copy: its source as NAMESPACE/NAME, and the role whose credentials it holds."""
+COPY_OF, LOGIN, OWNER = "kube-flask/copy-of", "kube-flask/login", "kube-flask/owner"
+"""A copy's annotations: its source as NAMESPACE/NAME, the role whose credentials it holds, and its installation."""
 CHECK_S, AGAIN_S = 60.0, 10.0
 """How often an unchanged copy is checked for deletion or edits, and how soon a failed one is tried again."""
 Values = Mapping[str, bytes]
@@ -93,6 +93,8 @@ class SecretCopies:
         self._api, self._others, self._clock = api, others or OtherNamespaces(), clock
         self._attempts: dict[tuple[str, str], Attempt] = {}
         self.problems = Problems()
+        self.owner: Callable[[], str] = str
+        """Returns the installation's ID, or "" if the installation is a copy and must write no Secret elsewhere."""
 
     def forget(self) -> None:
         """Check every copy at the next refresh, because another primary may have written it."""
@@ -100,6 +102,7 @@ class SecretCopies:
 
     def refresh(self, roles: Mapping[str, Role], secrets: Mapping[str, Values]) -> None:
         """Update the copies whose source has changed or whose check is due. `secrets` has the sources by role."""
+        roles = roles if self.owner() else {}
         wanted = {(name, namespace) for name, role in roles.items() for namespace in role.namespaces}
         self._attempts = {copy: last for copy, last in self._attempts.items() if copy in wanted}
         try:
@@ -161,7 +164,7 @@ class SecretCopies:
         owner = self._others.request(
             f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/roles/{own}.{name}"
         )
-        manifest = _manifest(name, {COPY_OF: source, LOGIN: login}, owner, data)
+        manifest = _manifest(name, {COPY_OF: source, LOGIN: login, OWNER: self.owner()}, owner, data)
         # Without `force`, a Secret that has appeared since the check is a conflict. With it, the version is compared.
         if existing:
             manifest["metadata"]["resourceVersion"] = existing["metadata"]["resourceVersion"]

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from ha.backup.backups import Backups
+from ha.backup.installation_state import InstallationState
 from ha.backup.restore_from_backup import Restoring
 from ha.base.names import named
 from ha.base.process import Heartbeat
@@ -91,18 +92,24 @@ class Instance:
         self.pace.wakes(self.wake)
         self.server.exited = self._on_postgres_exit
         self.peers = peers(settings, self.watcher.observe, self.wake.set, self.pace)
+        self.installation = InstallationState(settings, self.peers.all_statuses)
+        self.server.overrides = self.installation.server_parameters
+        self.databases.copies.owner = lambda: self.installation.active_id
         self.checksum_scan = ChecksumScan(self.volume, self.server, self._answers_queries)
         self.reachability = Reachability()
         self.write_check = WriteCheck(settings.volume)
         self.actions.sampler.measure = self.volume.disk_space
         if settings.backup.on:
-            self.actions.restoring = Restoring(settings, self.volume, self.heartbeat.beat, self.ending)
+            self.actions.restoring = Restoring(
+                settings, self.volume, self.heartbeat.beat, self.ending, installation=self.installation
+            )
         self.backups = Backups(
             settings,
             self.voter,
             self.server,
             self.peers.voter_statuses,
             self.actions.status,
+            self.installation,
             lambda: self.declared.now.backup,
         )
         self.in_place_restore = InPlaceRestore(self.voter, self.actions, self.volume, self.peers)
@@ -174,6 +181,7 @@ class Instance:
             upgrading=self.is_upgrading,
             reaches=self.reachability.results,
             site=self.site_status(),
+            installation=self.installation.status(),
         )
 
     def _answers_queries(self) -> bool:

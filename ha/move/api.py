@@ -51,15 +51,22 @@ def start(instance: Instance) -> list[Route]:
         term, lambda: instance.declared.now, instance.databases.passwords, password, Poolers(settings)
     )
     mover = Mover(Context(settings, platform))
-    PeriodicTask("move", 2.0, mover.run_once, sooner=mover.wake).start()
+
+    def run_once() -> float | None:
+        return mover.run_once() if instance.installation.may_run_jobs else None
+
+    PeriodicTask("move", 2.0, run_once, sooner=mover.wake).start()
 
     def route(_: Any) -> Answer:
-        found = mover.route()
+        # A copy's clients must not reach the server that its source migrates from.
+        found = mover.route() if instance.installation.may_run_jobs else {}
         return Answer(503, "this instance does not know the route") if found is None else Answer(200, found)
 
     def command(body: Any) -> Answer:
         if not isinstance(body, dict) or body.get("action") not in ACTIONS:
             return Answer(400, f"action must be one of {', '.join(ACTIONS)}")
+        if not instance.installation.may_run_jobs:
+            return Answer(409, "this installation is a copy, which runs no migration; see `ha status`")
         try:
             return Answer(200, mover.command(body["action"], disconnect=body.get("disconnect") is True))
         except ERRORS as error:

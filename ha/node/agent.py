@@ -83,6 +83,7 @@ class Agent:
         instance.actions.choose_programs()
         instance.actions.parameters.prepare()
         instance.voter.load(empty=instance.volume.empty)
+        instance.installation.load(has_data=not instance.volume.empty)
         instance.backups.archiving.prepare()
         if self._site:
             self._site.load()
@@ -144,6 +145,7 @@ class Agent:
         if not self._decider.state.replaces_data:
             instance.heartbeat.beat()
             self._reaper.scan(instance.server.pids | self._tasks.maintenance.pids | self._tasks.watchdog.pids)
+        instance.installation.follow_peers()
         instance.wake.wait(self._decider.tick())
 
     def _shut_down(self) -> None:

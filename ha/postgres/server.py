@@ -7,7 +7,7 @@ import re
 import signal
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -33,7 +33,7 @@ from ha.postgres.sessions.refusals import is_damage, reason
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
 from ha.postgres.wal.wal_end import partial_record
 
-__all__ = ["Server", "clear_stale_socket"]
+__all__ = ["NO_JOBS", "Server", "clear_stale_socket"]
 
 log = logging.getLogger("ha.server")
 T = TypeVar("T")
@@ -69,6 +69,8 @@ FALLBACK_LOGIN_S = 10.0
 The primary's agent repairs that login's role and database, so the login may work again by then.
 """
 SHUTTING_DOWN = "the database system is shutting down"
+NO_JOBS = {"max_logical_replication_workers": "0", "cron.launch_active_jobs": "off"}
+"""The parameters for a copy of the data. Its subscriptions would consume changes that are meant for its source."""
 
 
 class Server(Child):
@@ -88,6 +90,8 @@ class Server(Child):
         """The postmaster that is in a fast shutdown. It forks to refuse each login, which slows that shutdown."""
         self.exited: Callable[[], None] = lambda: None
         """Called as soon as the postmaster has exited, whatever the reason."""
+        self.overrides: Callable[[], Mapping[str, str]] = dict
+        """Returns parameters for the next start that neither the settings nor ALTER SYSTEM may change."""
 
     def start(self) -> None:
         """Start the postmaster, after all processes of the previous one have exited."""
@@ -98,8 +102,9 @@ class Server(Child):
         clear_stale_socket(self._settings.run, self._settings.port)
         self._volume.pgdata.chmod(0o700)
         command = ["postgres", "-D", str(self._volume.pgdata)]
-        ident = ["-c", f"ident_file={self._settings.run / 'pg_ident.conf'}"]
-        child = self._spawn([*command, *ident, *command_line(self._settings)], below=BELOW_AGENT)
+        for name, value in {"ident_file": self._settings.run / "pg_ident.conf", **self.overrides()}.items():
+            command += ["-c", f"{name}={value}"]
+        child = self._spawn([*command, *command_line(self._settings)], below=BELOW_AGENT)
         on_exit(child, self.exited)
         log.info("postgres started, pid %d", child.pid)
 

@@ -48,7 +48,13 @@ def promote(site: SiteState) -> None:
         _require_all_writes(site, marker)
         is_continued = marker.kind is Kind.SWITCH
         lineage = marker.lineage if is_continued else mint(datetime.now(UTC), [marker.lineage])
-        detach(data, connect, lineage, f"{marker.lineage} at the takeover by {marker.site}")
+        detach(
+            data,
+            connect,
+            lineage,
+            f"{marker.lineage} at the takeover by {marker.site}",
+            instance.installation.now.id,
+        )
     site.step("the copy is promoted")
     with instance.voter.locked():
         now = site.record

@@ -46,8 +46,8 @@ class Repository(PgBackRest):
         """Return the newest archived segment, and the Unix time at which it was stored. This takes four requests."""
         self.configure_reader()
         if not (
-            folders := [name for name in self._names(stanza) if len(name) == FOLDER_DIGITS and name.isalnum()]
+            folders := [name for name in self.names(stanza) if len(name) == FOLDER_DIGITS and name.isalnum()]
         ):
             return None
-        stored = stored_segments(stanza, self._names(stanza, within=f"/{max(folders)}"))
+        stored = stored_segments(stanza, self.names(stanza, within=f"/{max(folders)}"))
         return max(((segment, file.at) for segment, file in stored.items()), default=None)

@@ -67,6 +67,9 @@ def ha_json(settings: Settings) -> dict[str, Any]:
         ),
         "tls": {"mode": settings.tls.mode},
         **backup_config.ha_json_section(settings),
+        # Released agents would reject these keys inside `backup`.
+        **({} if settings.restore.purpose == "auto" else {"restore_purpose": settings.restore.purpose}),
+        **({"restore_run_jobs": True} if settings.restore.run_jobs else {}),
         **settings.move.ha_json(settings.databases),
         **({"site": asdict(settings.site)} if settings.site.name else {}),
         **({"failpoints_enabled": True, "failpoints": failpoints} if failpoints else {}),
@@ -124,7 +127,8 @@ def read_at_start(settings: Settings, component: str, resources: Resources | Non
     """
     # Only the pooler pods read PgBouncer's settings, so changing them restarts no PostgreSQL instance.
     of_poolers = ("readers", "pooled", "pooled_reset")
-    reloaded = ("members", "sync_standbys", *(("postgres_version",) if component == "pgpool" else of_poolers))
+    of_instances = ("postgres_version", "restore_purpose", "restore_run_jobs")
+    reloaded = ("members", "sync_standbys", *(of_instances if component == "pgpool" else of_poolers))
     at_start = {key: value for key, value in ha_json(settings).items() if key not in reloaded}
     if backup := at_start.get("backup"):
         at_start["backup"] = {key: value for key, value in backup.items() if key not in BACKUP_SCHEDULE}

@@ -59,7 +59,8 @@ def ha_json_section(settings: Settings) -> dict[str, Any]:
             "region": backup.region or amazon_region(host) or DEFAULT_REGION,
             # Released agents reject this key, and use the same default.
             **({"path": path} if path != f"/{settings.cluster}" else {}),
-            **asdict(restore),
+            "lineage": restore.lineage,
+            "at": restore.at,
         }
     }
 

@@ -55,6 +55,8 @@ def identities(settings: Settings) -> dict[str, dict[str, str]]:
 
 def other_namespaces(settings: Settings, login: Login) -> list[str]:
     """Return the namespaces that get a copy of the role's Secret. The deployment's own has the original."""
+    if settings.restore.purpose == "copy":
+        return []
     return [one for one in dict.fromkeys(login.role.namespaces) if one != settings.namespace]
 
 

@@ -219,7 +219,7 @@ class Backup:
 
 @group
 class Restore:
-    """Restore a new cluster from a backup. These settings have no effect on a cluster that already has data."""
+    """Restore a new cluster from a backup. `lineage` and `at` have no effect on a cluster that already has data."""
 
     lineage: Annotated[
         str, Text(LINEAGE, "a lineage that `ha backups` shows, current or none", optional=True)
@@ -233,11 +233,27 @@ class Restore:
         BeforeValidator(_recovery_target),
     ] = "latest"
     """The recovery target. A time needs its zone."""
+    purpose: Literal["auto", "copy", "replacement"] = "auto"
+    """Whether restored or cloned data is a `copy` beside its source, or the `replacement` of a source that is gone.
+    A copy takes no part in `site`, and ignores `roles.NAME.namespaces`. In doubt, `auto` behaves like a copy and warns.
+    The instances remember the choice, so remove `replacement` once they run.
+    """
+    run_jobs: bool = False
+    """Whether a copy runs its subscriptions, `pg_cron` jobs and `move`. They reach the same systems as its source's."""
 
     @property
     def is_requested(self) -> bool:
         """Whether a cluster without data is restored from a backup."""
         return self.lineage not in ("", "none")
+
+    def check_purpose(self, copied_roles: list[str]) -> None:
+        """Refuse to guess whether a restore gets rights in applications' namespaces. Either guess can stop them."""
+        if copied_roles and self.purpose == "auto" and self.lineage not in ("", "none", "current"):
+            why = (
+                f"is needed, because a copy must not get the rights of roles.{copied_roles[0]}.namespaces; write copy, "
+                "or replacement if the source is gone. If this installation runs already, remove restore.lineage"
+            )
+            require(False, "restore.purpose", why)
 
     def __post_init__(self) -> None:
         require(

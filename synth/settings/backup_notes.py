@@ -36,6 +36,7 @@ def backup_notes(settings: Settings) -> list[str]:
     return [
         *_volume(settings),
         *_other_volume(settings),
+        *_purpose(settings),
         *_identity(settings.backup),
         *_certificate(settings.tls),
     ]
@@ -70,6 +71,27 @@ def _other_volume(settings: Settings) -> Iterator[str]:
         )
     elif backup.size not in (Backup.size, TRIAL_SIZES[0]):
         yield f"backup.size has no effect, because the backup volume is that of the namespace {backup.namespace}"
+
+
+def _purpose(settings: Settings) -> Iterator[str]:
+    """Warn about the settings that a restored copy inherits from its source."""
+    restore = settings.restore
+    shared = [
+        *(["site"] if settings.site.name else []),
+        *(f"roles.{name}.namespaces" for name in settings.copied_roles),
+    ]
+    if restore.purpose == "replacement":
+        yield (
+            "restore.purpose is replacement; remove it once the instances run, or a copy that is made from these "
+            "settings will take their place"
+        )
+    elif shared and restore.purpose == "copy":
+        yield f"restore.purpose is copy, so {' and '.join(shared)} will have no effect"
+    elif shared and restore.is_requested:
+        yield (
+            f"restore.lineage is set together with {' and '.join(shared)}, which a copy must not share with its "
+            "source; remove that from a copy, or set restore.purpose to copy or replacement"
+        )
 
 
 def _identity(backup: Backup) -> Iterator[str]:

@@ -144,6 +144,7 @@ class Settings:
             "requires the `backup` settings of the repository to restore from",
         )
         self.site.check(self.backup)
+        self.restore.check_purpose(self.copied_roles)
         self.monitoring.check(self.databases)
         validate_databases(self.all_databases, self.roles, self.postgres.packages, self.postgres.version)
         require_reachable(self.network, self.pgpool, self.monitoring)
@@ -166,6 +167,11 @@ class Settings:
         self._check_io_method()
         self._check_pgbouncer()
         self._check_todo()
+
+    @property
+    def copied_roles(self) -> list[str]:
+        """The roles whose Secret the settings ask to copy into another namespace."""
+        return [name for name, role in self.roles.items() if set(role.namespaces) - {self.namespace}]
 
     @property
     def _todo_connections(self) -> int:

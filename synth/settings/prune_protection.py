@@ -17,7 +17,11 @@ HOOKS = ("argocd.argoproj.io/hook", "helm.sh/hook")
 
 def is_copy(settings: Settings) -> bool:
     """Return whether this deployment is a disposable copy, restored from another deployment's backup volume."""
-    return bool(settings.backup.namespace) and settings.restore.is_requested
+    return (
+        bool(settings.backup.namespace)
+        and settings.restore.is_requested
+        and settings.restore.purpose != "replacement"
+    )
 
 
 def is_protected(annotations: Mapping[str, str]) -> bool:

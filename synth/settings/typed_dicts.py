@@ -203,6 +203,8 @@ class BackupDict(TypedDict, total=False):
 class RestoreDict(TypedDict, total=False):
     lineage: str
     at: str | datetime
+    purpose: Literal["auto", "copy", "replacement"]
+    run_jobs: bool
 
 
 MoveDict = TypedDict("MoveDict", {

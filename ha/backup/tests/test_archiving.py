@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -12,15 +13,19 @@ import pytest
 from ha.backup import archiving as tested
 from ha.backup.archiving import Archiving, Poll
 from ha.backup.catalog import Backup, Stanza
+from ha.backup.installation import Installation, Place, Standing
+from ha.backup.installation_state import InstallationState
 from ha.backup.pgbackrest import PgBackRest
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.monitoring.status import NodeStatus
-from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment
 from ha.quorum.record import Epoch, Record
 from ha.tests.stand_ins import World
 
 FOUR, LINEAGE = Epoch(4), "20261218-210405-3f9c"
+ME = Installation("ours", Place("kube-flask/postgres"))
+ZEROS = hashlib.sha1(bytes(SEGMENT_BYTES)).hexdigest()
 
 
 class Noted(PgBackRest):
@@ -30,6 +35,9 @@ class Noted(PgBackRest):
     pushed: list[str]
     there: Stanza
     is_away = False
+    last_checksum = ZEROS
+    history: tuple[int, tuple[Ancestor, ...]] | None = None
+    """The newest history file's timeline and content."""
 
     def configure(self, lineage: str) -> None: ...
 
@@ -37,7 +45,16 @@ class Noted(PgBackRest):
         self.made.append(lineage)
 
     def stanza(self, lineage: str) -> Stanza:
-        return self.there
+        return self.there if lineage == self.there.lineage else Stanza(lineage)
+
+    def names(self, stanza, *options, within=""):
+        return {f"{self.history[0]:08X}.history": {}} if self.history else {}
+
+    def ancestors(self, stanza, timeline):
+        return self.history[1]
+
+    def checksum(self, stanza, segment):
+        return self.last_checksum
 
     def stored(self, stanza: Stanza, segments: Sequence[Segment]) -> list[Segment]:
         return list(segments)
@@ -59,20 +76,21 @@ class Primary:
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         settings = replace(world.instance.settings, backup=backup_settings("volume"))
         self.voter, self.answers = world.instance.voter, dict[str, NodeStatus | None]()
-        self.known: list[str] = []
+        self.known: dict[str, tuple[str | None, str | None]] = {}
+        """The owner and the doubt that the database has for each lineage."""
         self.beats = 0
         self.status = NodeStatus("postgres-1", "standby", lsn=5 * SEGMENT_BYTES + 500)
-        self.archiving = Archiving(
-            settings, self.voter, world.postgres, lambda: self.answers, lambda: self.status
-        )
-        self.archiving.tool = self.tool = Noted(settings)
+        self.installation = InstallationState(settings)
+        self.installation.now = ME
+        self.tool = Noted(settings)
+        monkeypatch.setattr(tested, "PgBackRest", lambda *_, **__: self.tool)
+        self.settings, self.server = settings, world.postgres
         self.tool.made, self.tool.pushed = [], []
-        self.tool.there = Stanza(LINEAGE, last=Segment(1, 1))
+        self.tool.there = Stanza(LINEAGE, archive="17-1", last=Segment(1, 1))
         self.look = Poll(4, 5 * SEGMENT_BYTES + 500, 2, {})
-        monkeypatch.setattr(self.archiving, "_poll", lambda: self.look)
+        self.restart_agent()
         monkeypatch.setattr(tested, "CALM_S", 0)
         monkeypatch.setattr(world.postgres, "query", self.query)
-        monkeypatch.setattr(self.archiving, "_note", self.note)
         self.run = settings.run
         self.wal = settings.volume / "pgdata" / "pg_wal"
         self.wal.mkdir(parents=True)
@@ -84,10 +102,22 @@ class Primary:
         self, sql: str, values: tuple[Any, ...] = (), dbname: str = "postgres"
     ) -> list[tuple[Any, ...]]:
         self.beats += sql == tested.BEAT
-        return [(each,) for each in self.known] if "SELECT lineage" in sql else []
+        return [(name, *row) for name, row in self.known.items()] if "SELECT lineage" in sql else []
 
-    def note(self, epoch: Epoch, lineage: str, known: list[str]) -> None:
-        self.known = [lineage]
+    def restart_agent(self) -> None:
+        self.archiving = Archiving(
+            self.settings,
+            self.voter,
+            self.server,
+            lambda: self.answers,
+            lambda: self.status,
+            self.installation,
+        )
+        self.archiving._poll = lambda: self.look
+        self.archiving._lineages._record_in_database = self.note
+
+    def note(self, lineage: str, doubt: str) -> None:
+        self.known[lineage] = self.installation.now.id, doubt
 
     def lead(self) -> None:
         self.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
@@ -124,7 +154,7 @@ def test_data_with_another_system_identifier_begins_a_new_lineage(primary, syste
     primary.status = replace(primary.status, system_id=system_id)
     opened(primary)
     assert (primary.archiving.lineage > LINEAGE) is is_new
-    assert primary.known == [primary.archiving.lineage]
+    assert list(primary.known) == [primary.archiving.lineage]
     assert primary.archiving.continues == ((LINEAGE,) if is_new else ())
 
 
@@ -133,7 +163,7 @@ def test_nothing_is_archived_before_a_standby_has_acknowledged_the_epoch(primary
     primary.archiving.run_once()
     primary.look = replace(primary.look, flushed={"postgres-0": primary.look.lsn - 1})
     primary.archiving.run_once()
-    assert primary.tool.made == [LINEAGE]
+    assert primary.archiving.lineage == LINEAGE
     assert primary.tool.pushed == []
 
 
@@ -142,10 +172,10 @@ def test_nothing_is_archived_while_clients_reconnect_after_a_failover(
 ) -> None:
     monkeypatch.setattr(tested, "CALM_S", 10)
     opened(primary)
-    assert primary.tool.made == []
+    assert primary.archiving.lineage == ""
     world.sleep(10)
     primary.archiving.run_once()
-    assert primary.tool.made == [LINEAGE]
+    assert primary.archiving.lineage == LINEAGE
 
 
 def test_archiving_continues_where_the_archive_ends_along_its_own_history(primary: Primary) -> None:
@@ -207,7 +237,11 @@ def test_an_archive_that_was_unreadable_at_first_gets_no_gap(
 ) -> None:
     there, primary.tool.there = primary.tool.there, Stanza(LINEAGE, why="timeout")
     monkeypatch.setattr(primary.tool, "create", lambda lineage: setattr(primary.tool, "there", there))
-    opened(primary)
+    with pytest.raises(OSError, match="timeout"):
+        opened(primary)
+    opened(primary, up_to=5)
+    primary.confirm(6 * SEGMENT_BYTES)
+    primary.archiving.run_once()
     assert primary.tool.pushed == ["00000002.history", *names((1, 2), (2, 3), (2, 4), (2, 5))]
 
 
@@ -235,7 +269,7 @@ def test_after_a_gap_archiving_continues_with_the_next_backup(primary: Primary) 
 
 def test_a_gap_before_the_last_backup_does_not_block_the_next_primary(primary: Primary) -> None:
     (primary.wal / Segment(2, 1).name).unlink()
-    primary.tool.there = Stanza(LINEAGE, (Backup("x", True, 0, first=4, last=4),), last=Segment(1, 1))
+    primary.tool.there = Stanza(LINEAGE, (Backup("x", True, 0, first=4, last=4),), "17-1", Segment(1, 1))
     opened(primary)
     primary.archiving.run_once()
     assert not primary.archiving.broken
@@ -279,9 +313,9 @@ def test_the_newer_lineage_of_vote_record_and_database_is_used(
 ) -> None:
     primary.lead()
     primary.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=recorded))
-    primary.known = ["20200101-000000-0000"]
+    primary.known = {"20200101-000000-0000": (None, None)}
     primary.archiving.run_once()
-    assert primary.tool.made == [recorded or "20200101-000000-0000"]
+    assert primary.archiving.lineage == (recorded or "20200101-000000-0000")
 
 
 @pytest.mark.parametrize(
@@ -310,6 +344,99 @@ def test_only_an_emptied_repository_gets_a_new_stanza(primary, monkeypatch, outp
 
 @pytest.mark.parametrize(("last", "first"), [((1, 3), (2, 3)), ((1, 2), (2, 3)), ((2, 3), (2, 4))])
 def test_a_retired_sites_incomplete_segment_does_not_stand_for_the_next_timelines(primary, last, first):
-    primary.tool.there = Stanza(LINEAGE, last=Segment(last[1], last[0]))
+    primary.tool.there = Stanza(LINEAGE, archive="17-1", last=Segment(last[1], last[0]))
     opened(primary)
     assert [name for name in primary.tool.pushed if not name.endswith(".history")][:1] == names(first)
+
+
+def later_backup(timeline):
+    return (Backup("x", True, 0, first=6, last=6, timeline=timeline, stop=6 * SEGMENT_BYTES + 50),)
+
+
+@pytest.mark.parametrize(
+    ("archive", "history", "checksum", "why"),
+    [
+        ({"last": Segment(4, 2)}, (2, (Ancestor(1, 0x3000060),)), ZEROS, None),
+        ({"last": Segment(3, 1), "backups": later_backup(1)}, None, ZEROS, None),
+        ({"last": Segment(9, 1)}, None, ZEROS, "never reached"),
+        ({"last": Segment(6, 2)}, None, ZEROS, "never reached"),
+        ({"last": Segment(2, 1)}, (3, ()), ZEROS, "timeline 3"),
+        ({"last": Segment(2, 1)}, (2, (Ancestor(1, 0x3000100),)), ZEROS, "begins elsewhere"),
+        ({"last": Segment(3, 1)}, None, "went on after the fork", "differs"),
+        ({"last": Segment(4, 2)}, None, "written a second time", "differs"),
+        ({"last": Segment(4, 2), "backups": later_backup(2)}, None, ZEROS, "newer than this data"),
+    ],
+)
+def test_an_archive_that_this_data_does_not_continue_is_left_alone(primary, archive, history, checksum, why):
+    primary.tool.there = Stanza(LINEAGE, archive="17-1", **archive)
+    primary.tool.history, primary.tool.last_checksum = history, checksum
+    opened(primary)
+    archiving = primary.archiving
+    if why is None:
+        assert (archiving.lineage, archiving.doubt) == (LINEAGE, "")
+        return
+    assert archiving.lineage > LINEAGE
+    assert why in archiving.doubt
+    assert (archiving.continues, primary.voter.record.lineage) == ((LINEAGE,), archiving.lineage)
+    assert (primary.tool.made, primary.tool.pushed) == ([archiving.lineage], names((2, 5)))
+
+
+@pytest.mark.parametrize(
+    ("standing", "owner", "backed_up_by", "is_continued"),
+    [
+        (Standing.ORIGINAL, None, "kube-flask/postgres", True),
+        (Standing.ORIGINAL, None, "", True),
+        (Standing.ORIGINAL, None, "production/postgres", False),
+        (Standing.REPLACEMENT, "ours", "production/postgres", True),
+        (Standing.COPY, "ours", "", True),
+        *((standing, "theirs", "", False) for standing in Standing if standing is not Standing.ORIGINAL),
+        (Standing.UNDECIDED, None, "", False),
+    ],
+)
+def test_only_its_owner_writes_a_lineage(primary, standing, owner, backed_up_by, is_continued):
+    primary.installation.now, primary.known = replace(ME, standing=standing), {LINEAGE: (owner, "")}
+    primary.tool.there = replace(primary.tool.there, installation=backed_up_by)
+    opened(primary)
+    assert (primary.archiving.lineage == LINEAGE) is is_continued
+    assert primary.known[primary.archiving.lineage][0] == "ours"
+    assert is_continued or primary.known[LINEAGE][0] == owner
+
+
+def test_a_deposed_primary_that_finds_its_successors_wal_records_no_lineage(primary):
+    def unacknowledged(lineage, doubt):
+        raise OSError("the standbys have not acknowledged the new lineage")
+
+    primary.tool.history, primary.archiving._lineages._record_in_database = (3, ()), unacknowledged
+    with pytest.raises(OSError, match="standbys"):
+        opened(primary)
+    assert (primary.voter.record.lineage, primary.tool.made, primary.tool.pushed) == (LINEAGE, [], [])
+
+
+def test_a_second_writer_in_the_stanza_starts_a_new_lineage(primary, monkeypatch):
+    def refuse(*_):
+        output = "ERROR: [045]: WAL file 'x' already exists in the repo1 archive with a different checksum"
+        raise CommandFailed(["pgbackrest"], 45, output)
+
+    opened(primary, up_to=5)
+    primary.confirm(6 * SEGMENT_BYTES)
+    with monkeypatch.context() as broken:
+        broken.setattr(primary.tool, "push", refuse)
+        primary.archiving.tick()
+    primary.archiving.run_once()
+    assert primary.archiving.lineage > LINEAGE
+    assert "another writer" in primary.archiving.doubt
+
+
+def test_a_restarted_agent_keeps_all_wal_until_it_knows_where_the_archive_ends(primary):
+    for number in range(6, 41):
+        (primary.wal / Segment(number, 2).name).touch()
+    primary.status = replace(primary.status, lsn=40 * SEGMENT_BYTES)
+    primary.archiving.prepare()
+    assert (primary.run / "wal-kept.conf").read_text() == "wal_keep_size = '1024MB'\n"
+    assert primary.kept == "wal_keep_size = '1024MB'"
+    primary.status = replace(primary.status, lsn=60 * SEGMENT_BYTES)
+    assert primary.kept == "wal_keep_size = '1280MB'"
+    leader = NodeStatus("postgres-2", "primary", leads=Epoch(2), archived=Segment(59, 2).name)
+    primary.answers = {"postgres-2": leader}
+    primary.archiving.run_once()
+    assert primary.kept == "wal_keep_size = '256MB'"

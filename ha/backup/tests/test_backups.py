@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from ha.backup import backups as tested
+from ha.backup.archive_position import segment_at
 from ha.backup.archiving import ArchiveTerm
 from ha.backup.backups import Backups
 from ha.backup.catalog import Backup, Stanza
@@ -36,7 +37,13 @@ class Primary:
         self.voter.leads = FOUR
         self.declared = asdict(settings.backup)
         self.backups = Backups(
-            settings, self.voter, world.postgres, dict, world.instance.status, lambda: self.declared
+            settings,
+            self.voter,
+            world.postgres,
+            dict,
+            world.instance.status,
+            world.instance.installation,
+            lambda: self.declared,
         )
         archiving = self.backups.archiving
         archiving.term, archiving.lineage, archiving.is_open = ArchiveTerm(FOUR, 2, BEFORE, 0), LINEAGE, True
@@ -47,7 +54,10 @@ class Primary:
         self.calls: list[str] = []
         self.ends: Callable[[Callable[[], str | None]], None] = lambda unwanted: None
         monkeypatch.setattr(archiving.tool, "stanza", lambda lineage: Stanza(lineage, tuple(self.there)))
-        monkeypatch.setattr(archiving.tool, "unbroken_since", lambda stanza, up_to: None)
+        self.missing: set[int] = set()
+        """The segments that the archive lacks, or has only from another history."""
+        self.other: list[str] = []
+        monkeypatch.setattr(archiving.tool, "names", self.listing)
         monkeypatch.setattr(world.postgres, "query", lambda *_, **__: [(None,)])
         monkeypatch.setattr(tested, "run_copy", self.copy)
 
@@ -67,7 +77,7 @@ class Primary:
         )
         self.there.append(
             Backup(
-                "x",
+                f"x{len(self.there) or ''}",
                 "--type=full" in command,
                 int(time.time()) + len(self.there),
                 first=self.first,
@@ -76,6 +86,10 @@ class Primary:
             )
         )
         return ""
+
+    def listing(self, *_: Any) -> dict[str, Any]:
+        numbers = set(range(self.backups.archiving.archived.number + 1)) - self.missing
+        return {name: {} for name in (*(segment_at(one, BEFORE, 2).name for one in numbers), *self.other)}
 
     def lose_wal(self) -> None:
         """Simulate that WAL was lost before it was archived."""
@@ -234,6 +248,7 @@ def test_a_request_is_done_only_when_the_wal_of_its_backup_is_archived(primary: 
     states.append(primary.backups.status["request"]["state"])
     primary.backups.archiving.archived = Segment(11, 2)
     assert states == ["waiting", "running", "archiving"]
+    primary.backups.run_once()
     assert primary.backups.status["request"] == {"number": 1, "state": "done", "detail": "x"}
 
 
@@ -285,3 +300,34 @@ def test_a_changed_schedule_applies_unless_it_is_invalid_or_for_another_reposito
     primary.backups.request("full")
     primary.backups.run_once()
     assert f"--repo1-retention-full={3 if applies else 14}" in primary.command
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+@pytest.mark.parametrize("other", [[], [Segment(11, 1).name]], ids=["missing", "of another history"])
+def test_a_backup_whose_wal_the_archive_lacks_is_never_complete(primary, other, is_awaited):
+    primary.first, primary.missing, primary.other = 11, {11}, other
+    primary.backups.archiving.archived = Segment(10 if is_awaited else 12, 2)
+    primary.backups.request("full")
+    primary.backups.run_once()
+    primary.backups.archiving.archived = Segment(12, 2)
+    assert primary.backups.status["request"]["state"] != "done"
+    primary.backups.run_once()
+    reported = primary.backups.status
+    assert (reported["last"], reported["request"]["state"]) == (None, "failed")
+    assert "lacks some of the WAL" in reported["error"]
+
+
+def test_a_hole_after_the_last_backup_is_reported_and_starts_another(primary, world):
+    primary.backups.run_once()
+    primary.missing, primary.first, seen = {10}, 11, []
+    primary.ends = lambda unwanted: seen.append(primary.backups.status["broken"])
+    world.sleep(tested.READ_EVERY_S + 1)
+    primary.backups.run_once()
+    assert (seen, len(primary.calls), primary.backups.status["broken"]) == ([True], 2, False)
+
+
+def test_a_later_timeline_in_the_archive_makes_the_primary_choose_its_lineage_again(primary):
+    primary.other = ["00000003.history"]
+    primary.backups.tick()
+    assert primary.backups.status["last"] is None
+    assert "timeline 3" in primary.backups.archiving._conflict

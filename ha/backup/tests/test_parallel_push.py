@@ -5,8 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from ha.backup.archiving import Archiving
+from ha.backup.archive_position import ArchiveTerm
 from ha.backup.catalog import Backup, Stanza
+from ha.backup.completeness import assess
 from ha.backup.parallel_push import WINDOW, unbroken_end
 from ha.backup.pgbackrest import PgBackRest
 from ha.backup.tests.test_archiving import LINEAGE, Primary, opened
@@ -52,9 +53,8 @@ class Loaded(Primary):
     def fail_over(self, *backups):
         """Replace the agent with one that knows only what the repository holds."""
         self.tool.there = Stanza(LINEAGE, backups, "17-1", Segment(max(self.stored), 2))
-        old, self.started = self.archiving, {}
-        self.archiving = Archiving(old._settings, self.voter, old._server, old._answers, old._status)
-        self.archiving.tool, self.archiving._poll, self.archiving._note = self.tool, old._poll, self.note
+        self.started = {}
+        self.restart_agent()
 
     @property
     def was_serial(self):
@@ -186,12 +186,12 @@ def test_segments_are_looked_up_in_each_of_their_folders(settings, monkeypatch):
     wanted = [Segment(255, 1), Segment(256, 1), Segment(257, 2), Segment(258, 2)]
     there = {f"/{one.name[:16]}": {f"{one.name}-1f.zst": {}} for one in wanted[:3]}
     tool = PgBackRest(settings)
-    monkeypatch.setattr(tool, "_names", lambda stanza, within: there[within])
+    monkeypatch.setattr(tool, "names", lambda stanza, within: there[within])
     assert tool.stored(Stanza(LINEAGE), wanted) == wanted[:3]
 
 
-def test_a_running_upload_is_not_reported_as_a_gap(settings, monkeypatch):
+def test_a_running_upload_is_not_reported_as_a_gap():
     backups = (Backup("x", True, 1000, first=1, last=1), Backup("y", True, 2000, first=2, last=2))
-    tool = PgBackRest(settings)
-    monkeypatch.setattr(tool, "_names", lambda *_: {Segment(n, 1).name: {} for n in (1, 2, 3, 5)})
-    assert tool.unbroken_since(Stanza(LINEAGE, backups), Segment(3, 1)) == 1000
+    listed, term = [Segment(n, 1) for n in (1, 2, 3, 5)], ArchiveTerm(Epoch(0), 1, (), 0)
+    found = assess(Stanza(LINEAGE, backups), listed, term, up_to=3)
+    assert (found.first, found.has_gap) == (1000, False)

@@ -55,6 +55,7 @@ class World(Server):
         self.roles, self.current, self.now = {"shop": SHOP}, dict[str, bytes](), 0.0
         self.others, self.sources = Namespaces(), RoleSecrets(self, Secrets())
         self.copies = SecretCopies(self, self.others, lambda: self.now)
+        self.copies.owner = lambda: "ours"
 
     def versioned_secret(self, name: str) -> tuple[dict[str, bytes], str]:
         assert name == "db-shop-current"
@@ -156,3 +157,12 @@ def test_only_our_copy_or_a_current_manual_one_is_written(
     metadata: dict[str, Any], password: bytes, expected: bool
 ) -> None:
     assert may_write({"metadata": metadata, "data": {"password": "eA=="}}, "pg/db-shop", password) == expected
+
+
+def test_a_copy_of_the_installation_writes_no_secret(world):
+    world.copies.owner = str
+    world.refresh(0)
+    assert world.others.requests == []
+    world.copies.owner = lambda: "ours"
+    world.refresh(0)
+    assert world.others.copy["metadata"]["annotations"]["kube-flask/owner"] == "ours"

@@ -102,6 +102,7 @@ class NodeStatus:
         upgrading: this instance was primary, and is down for a major upgrade.
         reaches: whether each pooler and demo application pod answers this instance, by address.
         site: what ha/site reports; empty without the setting `site`.
+        installation: the installation's identity (ha/backup/installation.py); empty from an older agent.
 
     """
 
@@ -142,6 +143,7 @@ class NodeStatus:
     upgrading: bool = False
     reaches: Mapping[str, bool] = field(default_factory=dict, hash=False)
     site: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    installation: Mapping[str, Any] = field(default_factory=dict, hash=False)
     replicas: tuple[Replica, ...] = field(default=())
 
     @property

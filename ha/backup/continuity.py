@@ -1,0 +1,78 @@
+"""Decide whether a primary may write a lineage: it must own it, and its WAL must continue what is archived there.
+
+Positions alone do not show that. Volumes that come back from a snapshot write the same timelines and segment numbers
+a second time, with other content. Each function returns the reason for a new lineage, or None.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+
+from ha.backup.archive_position import ArchiveTerm, segment_at
+from ha.backup.catalog import Stanza, newest_history
+from ha.backup.installation import Installation, Standing
+from ha.backup.pgbackrest import PgBackRest
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, ancestors, history_name
+
+__all__ = ["why_not_continued", "why_not_owned", "why_past_the_end"]
+
+
+def why_not_owned(me: Installation, owner: str | None, stanza: Stanza, *, has_site: bool) -> str | None:
+    """Return why the lineage belongs to another installation. owner: the ID that the database has for it, if any."""
+    if owner == me.id:
+        return None
+    if me.standing is not Standing.ORIGINAL:
+        return f"it belongs to {me.source or 'the source of this data'}"
+    # Older releases record no owner. After a switch, a lineage's backups name the other site.
+    if not has_site and stanza.installation not in ("", me.place.name):
+        return f"its backups are those of {stanza.installation}"
+    return None
+
+
+def _end_of(timeline: int, term: ArchiveTerm) -> int:
+    """Return the LSN up to which the primary had that timeline's WAL when its epoch began; 0 for another history's."""
+    ends = {each.timeline: each.until for each in term.before} | {term.timeline: term.begun}
+    return ends.get(timeline, 0)
+
+
+def why_past_the_end(stanza: Stanza, newest_timeline: int, term: ArchiveTerm) -> str | None:
+    """Return why the stanza has something that a new primary never had. Its backups must be those of `sound`."""
+    if newest_timeline and not _end_of(newest_timeline, term):
+        return f"it has the timeline {newest_timeline}, which this data never reached"
+    if stanza.last and _end_of(stanza.last.timeline, term) <= stanza.last.number * SEGMENT_BYTES:
+        return f"it has the WAL segment {stanza.last.name}, which this data never reached"
+    for backup in stanza.backups:
+        if backup.timeline >= term.timeline and backup.stop > _end_of(backup.timeline, term):
+            return f"its backup {backup.label} is newer than this data"
+    return None
+
+
+def why_not_continued(tool: PgBackRest, stanza: Stanza, term: ArchiveTerm, wal: Path) -> str | None:
+    """Return why the archive is no prefix of a new primary's WAL. Raises CommandFailed, OSError and ValueError."""
+    if not stanza.archive:
+        return None
+    timeline = newest_history(tool.names(stanza))
+    if why := why_past_the_end(stanza, timeline, term):
+        return why
+    own = wal / history_name(timeline)
+    if timeline and own.exists() and ancestors(own.read_text()) != tool.ancestors(stanza, timeline):
+        return f"its timeline {timeline} begins elsewhere than that of this data"
+    if stanza.last and not _is_own(stanza.last, tool.checksum(stanza, stanza.last), term, wal):
+        return f"its WAL segment {stanza.last.name} differs from that of this data"
+    return None
+
+
+def _is_own(last: Segment, checksum: str, term: ArchiveTerm, wal: Path) -> bool:
+    """Return whether the archive's last segment, given by its SHA-1, has only WAL that is in the folder `wal` too.
+
+    A site that retires archives an incomplete segment, with zeros from the point at which the next timeline begins.
+    """
+    length = min(_end_of(last.timeline, term) - last.number * SEGMENT_BYTES, SEGMENT_BYTES)
+    try:
+        content = (wal / segment_at(last.number, term.before, term.timeline).name).read_bytes()
+    except FileNotFoundError:
+        # An instance that was cloned later has no such file.
+        return length == SEGMENT_BYTES
+    expected = content[:length].ljust(SEGMENT_BYTES, b"\0")
+    return hashlib.sha1(expected, usedforsecurity=False).hexdigest() == checksum

@@ -1,0 +1,181 @@
+"""Decide who an installation is: the original of its data, a replacement of that original, or a copy beside it.
+
+Names cannot tell, because a restore or a volume snapshot copies them along with the data. So each installation has an
+ID that is bound to its place in a Kubernetes cluster. Data that turns up in another place gets another ID.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass, replace
+from enum import StrEnum
+from typing import Any, NamedTuple
+
+__all__ = [
+    "SILENT_S",
+    "Installation",
+    "Place",
+    "Standing",
+    "after_restore",
+    "agreed",
+    "at_start",
+    "while_moved",
+]
+
+SILENT_S = 1800
+"""A source that has archived nothing for this long counts as failed. An idle one archives every 10 minutes."""
+CLOCKS_S = 60
+"""How far the repository's clock may be ahead of the nodes' clocks."""
+
+
+class Standing(StrEnum):
+    """How an installation relates to the one from which its data comes."""
+
+    ORIGINAL = "original"
+    REPLACEMENT = "replacement"
+    COPY = "copy"
+    UNDECIDED = "undecided"
+    """A copy or a replacement. It is treated as a copy until the setting `restore.purpose` decides."""
+    MOVED = "moved"
+    """The volumes have their old name in another Kubernetes cluster: it was rebuilt, or they are clones."""
+
+
+class Place(NamedTuple):
+    """Where an installation runs. `account` and `cluster` are empty if they are unknown.
+
+    name: its namespace and StatefulSet. account: a hash of its ServiceAccount's random UID, which a reinstall changes.
+    cluster: a hash of the Kubernetes cluster's CA, which a rotation changes.
+    """
+
+    name: str
+    account: str = ""
+    cluster: str = ""
+
+    @property
+    def is_known(self) -> bool:
+        """Whether anything identifies the Kubernetes cluster."""
+        return bool(self.account or self.cluster)
+
+    def is_same(self, other: Place) -> bool:
+        """Return whether both certainly are one place, in which two installations cannot run at the same time."""
+        is_shared = any(mine and mine == theirs for mine, theirs in zip(self[1:], other[1:], strict=True))
+        return self.name == other.name and is_shared
+
+
+@dataclass(frozen=True)
+class Installation:
+    """An installation's identity. Each instance stores it on its volume, and reports it to its peers.
+
+    since: the Unix time at which the ID was made. revision: 0 for the guess of an instance without data, and raised by
+    each later decision. source: the name of the installation from which the data comes, for messages.
+    """
+
+    id: str = ""
+    place: Place = Place("")  # noqa: RUF009  A tuple is immutable.
+    standing: Standing = Standing.ORIGINAL
+    since: int = 0
+    revision: int = 0
+    source: str = ""
+
+    @property
+    def is_inert(self) -> bool:
+        """Whether the installation must leave alone all that its source uses: sites, Secrets and other servers."""
+        return self.standing in (Standing.COPY, Standing.UNDECIDED)
+
+    @property
+    def may_replace(self) -> bool:
+        """Whether the installation has succeeded another one, and may take over that one's site name."""
+        return self.standing is Standing.REPLACEMENT
+
+    @property
+    def is_moved(self) -> bool:
+        """Whether it is still unknown if the installation from which the volumes come goes on running."""
+        return self.standing is Standing.MOVED
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the identity as JSON."""
+        return asdict(self) | {"place": self.place._asdict()}
+
+    @classmethod
+    def from_json(cls, raw: Mapping[str, Any]) -> Installation:
+        """Parse an identity, and ignore unknown keys. Raises KeyError, TypeError and ValueError."""
+        place = Place(*(raw["place"][name] for name in Place._fields))
+        return cls(raw["id"], place, Standing(raw["standing"]), raw["since"], raw["revision"], raw["source"])
+
+    def _decided(self, standing: Standing, source: str = "") -> Installation:
+        return replace(self, standing=standing, revision=self.revision + 1, source=source or self.source)
+
+
+def _new(here: Place, now: float) -> Installation:
+    """Return a new identity. All instances in one place derive the same ID, so they need not agree on one."""
+    seed = f"{here.name} {here.account or here.cluster}"
+    return Installation(hashlib.sha256(seed.encode()).hexdigest()[:16], here, since=int(now))
+
+
+def at_start(
+    stored: Installation | None, here: Place, now: float, *, has_data: bool, names_lineage: bool, purpose: str
+) -> Installation:
+    """Return an instance's identity when its agent starts.
+
+    stored: the one on its volume. names_lineage: `restore.lineage` is a lineage's ID. purpose: `restore.purpose`.
+    """
+    if stored and stored.is_inert and not (has_data or stored.revision):
+        # That was a guess from settings that may have changed since.
+        stored = None
+    if stored is None:
+        found = _new(here, now)
+        if has_data:
+            # The data is from a release without identities.
+            found = found._decided(Standing.ORIGINAL)
+        elif names_lineage:
+            found = replace(found, standing=Standing.UNDECIDED)
+    elif stored.place.name != here.name:
+        standing = stored.standing if stored.is_inert else Standing.UNDECIDED
+        found = replace(_new(here, now), revision=stored.revision)._decided(standing, stored.place.name)
+    elif stored.place.is_known and here.is_known and not stored.place.is_same(here):
+        standing = stored.standing if stored.is_inert else Standing.MOVED
+        found = replace(_new(here, now), revision=stored.revision)._decided(standing, stored.place.name)
+    else:
+        found = replace(stored, place=here if here.is_known else stored.place)
+    if not purpose or found.standing == purpose:
+        return found
+    if stored is None and not has_data:
+        return replace(found, standing=Standing(purpose))
+    return found._decided(Standing(purpose))
+
+
+def after_restore(me: Installation, source: Installation, *, silent_s: float, is_own: bool) -> Installation:
+    """Return the identity of an installation that has restored `source`'s backup without `restore.purpose`.
+
+    silent_s: for how long the source has archived nothing. is_own: the lineage is related to the data that it replaces.
+    """
+    if is_own or (me.revision and me.is_inert):
+        return me
+    is_successor = source.place.is_same(me.place) or (
+        source.place.name == me.place.name and silent_s > SILENT_S
+    )
+    if not is_successor:
+        return me._decided(Standing.UNDECIDED, source.place.name)
+    # A copy that restores its own backups remains a copy.
+    return me._decided(source.standing if source.is_inert else Standing.REPLACEMENT, source.place.name)
+
+
+def while_moved(me: Installation, written: float, now: float) -> Installation:
+    """Return the identity of a moved installation, given the Unix time at which its source last archived."""
+    if not me.is_moved:
+        return me
+    if written > me.since + CLOCKS_S:
+        return me._decided(Standing.COPY)
+    return me._decided(Standing.REPLACEMENT) if now - written > SILENT_S else me
+
+
+def agreed(me: Installation, peers: Iterable[Installation], *, has_older_peer: bool = False) -> Installation:
+    """Return the identity on which the instances converge: the latest decision, and of equal ones the oldest ID.
+
+    has_older_peer: an agent of a release without identities has data, so this installation is no new one.
+    """
+    best = max([me, *peers], key=lambda one: (one.revision, -one.since, one.id, one.standing))
+    if has_older_peer and not best.revision and best.standing is Standing.UNDECIDED:
+        best = best._decided(Standing.ORIGINAL)
+    return replace(best, place=me.place)

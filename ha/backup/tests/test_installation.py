@@ -1,0 +1,189 @@
+"""Who an installation is after a start, a restore or a move, and what a copy leaves alone."""
+
+import base64
+import json
+from dataclasses import replace
+
+import pytest
+
+from ha.backup import installation_state
+from ha.backup.catalog import Stanza, _owner, annotation_options
+from ha.backup.installation import (
+    SILENT_S,
+    Installation,
+    Place,
+    Standing,
+    after_restore,
+    agreed,
+    at_start,
+    while_moved,
+)
+from ha.backup.installation_report import installation_warnings, why_not_deletable
+from ha.backup.installation_state import FILE, InstallationState, place_of
+from ha.postgres.monitoring.status import NodeStatus
+from ha.postgres.server import NO_JOBS
+
+ORIGINAL, REPLACEMENT, COPY, UNDECIDED, MOVED = Standing
+HERE = Place("shop/postgres", "account", "cluster")
+REINSTALLED, ROTATED = HERE._replace(account="new"), HERE._replace(cluster="new")
+BESIDE, REBUILT = Place("again/postgres", "new", "cluster"), Place("shop/postgres", "new", "new")
+
+
+def start(stored=None, here=HERE, now=100, *, has_data=True, names_lineage=False, purpose=""):
+    return at_start(stored, here, now, has_data=has_data, names_lineage=names_lineage, purpose=purpose)
+
+
+SOURCE = start(has_data=False)
+
+
+@pytest.mark.parametrize(
+    ("here", "purpose", "keeps_id", "standing"),
+    [
+        (HERE, "", True, ORIGINAL),
+        (REINSTALLED, "", True, ORIGINAL),
+        (ROTATED, "", True, ORIGINAL),
+        (Place(HERE.name), "", True, ORIGINAL),
+        (BESIDE, "", False, UNDECIDED),
+        (BESIDE, "copy", False, COPY),
+        (BESIDE, "replacement", False, REPLACEMENT),
+        (REBUILT, "", False, MOVED),
+        (REBUILT, "copy", False, COPY),
+    ],
+)
+def test_volumes_keep_their_identity_only_in_their_place(here, purpose, keeps_id, standing):
+    found = start(SOURCE, here, purpose=purpose)
+    assert (found.id == SOURCE.id, found.standing) == (keeps_id, standing)
+    assert start(found, here, now=200) == found
+
+
+def test_a_rotated_ca_and_a_later_reinstall_are_still_the_same_place():
+    assert start(start(SOURCE, ROTATED), REBUILT).id == SOURCE.id
+
+
+def test_a_clone_of_a_copy_is_inert_in_any_cluster():
+    assert start(replace(SOURCE, standing=COPY), REBUILT).standing is COPY
+
+
+def test_an_older_releases_data_is_the_original_despite_a_leftover_restore_setting():
+    assert start(names_lineage=True).standing is ORIGINAL
+
+
+def test_a_restore_of_a_named_lineage_is_inert_until_the_setting_is_gone():
+    guess = start(has_data=False, names_lineage=True)
+    assert guess.is_inert
+    assert not start(guess, has_data=False).is_inert
+
+
+@pytest.mark.parametrize(
+    ("here", "source", "silent_s", "standing"),
+    [
+        (HERE, SOURCE, 0, REPLACEMENT),
+        (REINSTALLED, SOURCE, 0, REPLACEMENT),
+        (REINSTALLED, replace(SOURCE, standing=COPY), 0, COPY),
+        (BESIDE, SOURCE, 0, UNDECIDED),
+        (BESIDE, SOURCE, 10 * SILENT_S, UNDECIDED),
+        (REBUILT, SOURCE, 700, UNDECIDED),
+        (REBUILT, SOURCE, SILENT_S + 1, REPLACEMENT),
+        (HERE, Installation(place=Place(HERE.name)), 700, UNDECIDED),
+    ],
+)
+@pytest.mark.parametrize("names_lineage", [False, True])
+def test_a_restore_replaces_only_a_source_that_cannot_be_running(
+    here, source, silent_s, standing, names_lineage
+):
+    me = start(here=here, has_data=False, names_lineage=names_lineage)
+    found = after_restore(me, source, silent_s=silent_s, is_own=False)
+    assert found.standing is standing
+    assert agreed(me, [found]) == found
+
+
+@pytest.mark.parametrize("standing", Standing)
+def test_a_restore_in_place_changes_nothing(standing):
+    me = replace(SOURCE, standing=standing)
+    assert after_restore(me, start(here=BESIDE), silent_s=0, is_own=True) == me
+
+
+@pytest.mark.parametrize(
+    ("written", "now", "standing"),
+    [(90, 800, MOVED), (130, 800, MOVED), (700, 800, COPY), (90, 91 + SILENT_S, REPLACEMENT)],
+)
+def test_moved_volumes_watch_their_source(written, now, standing):
+    assert while_moved(start(SOURCE, REBUILT), written, now).standing is standing
+    assert while_moved(SOURCE, written, now) == SOURCE
+
+
+@pytest.mark.parametrize("names_lineage", [False, True])
+def test_an_emptied_instance_takes_its_peers_identity_and_not_they_its(names_lineage):
+    peer = start(SOURCE, REINSTALLED)
+    emptied = start(here=REINSTALLED, now=500, has_data=False, names_lineage=names_lineage)
+    assert emptied.id != peer.id
+    assert agreed(emptied, [peer]) == agreed(peer, [emptied]) == peer
+
+
+def test_an_emptied_instance_beside_older_agents_is_no_copy():
+    emptied = start(has_data=False, names_lineage=True)
+    assert agreed(emptied, [], has_older_peer=True).standing is ORIGINAL
+    assert agreed(emptied, []).is_inert
+
+
+def test_a_backup_names_its_owner():
+    notes = dict(one.removeprefix("--annotation=").split("=") for one in annotation_options(SOURCE, ()))
+    assert _owner(notes) == replace(SOURCE, since=0)
+    assert _owner({}) is None
+
+
+def test_the_place_comes_from_the_service_accounts_files(settings, tmp_path):
+    assert not place_of(settings, tmp_path).is_known
+    places = set()
+    for uid, pod in (("1", "a"), ("1", "b"), ("2", "a")):
+        claims = {"kubernetes.io": {"serviceaccount": {"uid": uid}, "pod": {"uid": pod}}}
+        encoded = base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip("=")
+        (tmp_path / "token").write_text(f"header.{encoded}.signature")
+        places.add(place_of(settings, tmp_path))
+    assert len(places) == 2
+
+
+@pytest.fixture
+def agent(settings, monkeypatch):
+    def started(here, peers=(), **changes):
+        monkeypatch.setattr(installation_state, "place_of", lambda _: here)
+        statuses = {
+            str(n): NodeStatus("x", "primary", installation=one.status()) for n, one in enumerate(peers)
+        }
+        state = InstallationState(replace(settings, **changes), lambda: statuses)
+        state.load(has_data=True)
+        return state
+
+    return started
+
+
+def warned(state):
+    return " ".join(installation_warnings([{"role": "primary", "installation": state.status()}]))
+
+
+def test_cloned_volumes_run_no_job_until_a_setting_says_so_and_remember_it(agent):
+    source = agent(HERE)
+    assert (source.server_parameters(), warned(source)) == ({}, "")
+    clone = agent(BESIDE)
+    assert (clone.server_parameters(), clone.active_id) == (NO_JOBS, "")
+    assert "restore.purpose" in warned(clone)
+    copy = agent(BESIDE, restore_purpose="copy", restore_run_jobs=True)
+    assert (copy.server_parameters(), copy.active_id, warned(copy)) == ({}, "", "")
+    agent(BESIDE, restore_purpose="replacement")
+    later = agent(BESIDE)
+    assert (later.server_parameters(), later.active_id, warned(later)) == ({}, clone.now.id, "")
+
+
+def test_postgres_starts_with_a_decision_that_only_a_peer_has_made(agent, settings):
+    peer = agent(HERE, restore_purpose="copy")
+    (settings.volume / FILE).write_text("damaged")
+    assert agent(HERE, [peer]).server_parameters() == NO_JOBS
+
+
+@pytest.mark.parametrize(
+    ("standing", "owner", "is_refused"),
+    [(COPY, SOURCE, True), (MOVED, None, True), (COPY, Installation("me"), False), (ORIGINAL, SOURCE, False)],
+)
+def test_a_copy_deletes_only_its_own_lineages(standing, owner, is_refused):
+    nodes = [{"role": "primary", "installation": Installation("me", standing=standing).to_json()}]
+    assert bool(why_not_deletable(nodes, Stanza("x", owner=owner))) is is_refused
