@@ -2,7 +2,7 @@
 
 pgBackRest stores both, but it does not check which instance writes. Two standbys that are promoted from the same
 timeline, one after the other, choose the same new timeline number. One file of the second standby would silently
-replace a file of the first, and pgBackRest would refuse the next file for ever. Four rules keep the archive a single
+replace a file of the first, and pgBackRest would refuse the next file for ever. Five rules keep the archive a single
 line of history. They are numbered as in docs/design/wal-archiving.md.
 
 - B1: A primary archives WAL only after its synchronous standbys have flushed it in the current epoch.
@@ -15,4 +15,6 @@ line of history. They are numbered as in docs/design/wal-archiving.md.
 - B4: Each lineage has its own pgBackRest stanza. A lineage is one continuous history of a cluster. A new one starts at
   initdb, at each restore, after a major upgrade or a site's takeover, and after `ha unlock`. That command forces a
   primary, which may lack WAL that was already archived.
+- B5: A new primary continues a lineage only if its installation owns it, and its WAL continues the archive. Volume
+  snapshots repeat names and positions with other content.
 """
