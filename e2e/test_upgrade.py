@@ -18,7 +18,7 @@ from cluster.shell import Shell, StepFailed
 from e2e.conftest import Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import query, wait_healthy
-from e2e.support.release import AS_IN_PRODUCTION, COMMIT, FIRST, SECOND, manifests_of, manifests_with
+from e2e.support.release import AS_IN_PRODUCTION, COMMIT, FIRST, FOURTH, SECOND, manifests_of, manifests_with
 from e2e.support.waiting import eventually
 
 ROLLOUT_S = 600
@@ -152,6 +152,7 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
     [
         pytest.param(COMMIT, False, id="forward"),
         pytest.param(COMMIT, True, id="back", marks=pytest.mark.full),
+        pytest.param(FOURTH, True, id="fourth-and-back", marks=pytest.mark.full),
         pytest.param(FIRST, True, id="first-and-back", marks=pytest.mark.full),
     ],
     indirect=["versions"],

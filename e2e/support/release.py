@@ -23,6 +23,7 @@ __all__ = [
     "AS_IN_PRODUCTION",
     "COMMIT",
     "FIRST",
+    "FOURTH",
     "SECOND",
     "THIRD",
     "git",
@@ -32,8 +33,10 @@ __all__ = [
     "sources_of",
 ]
 
-COMMIT = "036f29d6f55e54c4d8f48c719b4aa8b7c86ece7c"
+COMMIT = "a6a7800a04af5d445315654b5610015eb8940df9"
 """The commit of the latest release. A new release changes only this line."""
+FOURTH = "036f29d6f55e54c4d8f48c719b4aa8b7c86ece7c"
+"""The commit of the last release whose agents have no decider."""
 THIRD = "268db31b3c5e0962ee76a8652a05e94828488bfd"
 """The commit of the last release with the former module names of `synth` and `chaos`."""
 SECOND = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
