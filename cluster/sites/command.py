@@ -2,8 +2,6 @@
 
 import argparse
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -13,8 +11,8 @@ from rich.console import Console
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from cluster.sites import passwords
-from cluster.sites.decisions import describe, loss, why_not_switch, why_not_take_over
-from cluster.sites.site import Site, State, find
+from cluster.sites.decisions import describe, loss, problems_of, why_not_switch, why_not_take_over
+from cluster.sites.site import Site, State, find, states
 from cluster.steps import Step, run_steps
 from cluster.waiting import attempts
 from kube_flask.typed import typed
@@ -90,18 +88,17 @@ def run(args: argparse.Namespace, settings: Settings, console: Console) -> int:
 
 
 def _status(sites: Sequence[Site], shell: Shell, say: Callable[[str], None]) -> int:
-    states = {site.name: site.state(shell, with_archive=True) for site in sites}
-    problems = [f"{name}: {problem}" for name, state in states.items() for problem in state.problems]
-    active = next((site for site in sites if states[site.name].phase == "active"), None)
+    found = dict(zip((site.name for site in sites), states(sites, shell, with_archive=True), strict=True))
+    problems = [f"{name}: {problem}" for name, state in found.items() for problem in problems_of(state)]
+    active = next((site for site in sites if found[site.name].phase == "active"), None)
     for site in sites:
-        say(f"{site.name}: {describe(states[site.name])}; {site.installation}")
-    for site in (one for one in sites if states[one.name].phase == "standby"):
-        say(
-            f"a takeover at {site.name} would lose {loss(states[site.name], states[active.name] if active else None)}"
-        )
+        say(f"{site.name}: {describe(found[site.name])}; {site.installation}")
+    for site in (one for one in sites if found[one.name].phase == "standby"):
+        lost = loss(found[site.name], found[active.name] if active else None)
+        say(f"a takeover at {site.name} would lose {lost}")
         if active and (roles := passwords.differing(active, site, shell)):
             problems.append(_other_passwords(roles, site))
-    if sorted(state.phase for state in states.values()) != ["active", "standby"]:
+    if sorted(state.phase for state in found.values()) != ["active", "standby"]:
         problems.append("expected one active and one standby site; name each site's cluster with --context")
     for problem in problems:
         say(typed(f"problem: {problem}"))
@@ -164,8 +161,7 @@ class Switch:
         return f"copied those of {', '.join(roles)}" if roles else "they are the same already"
 
     def _states(self, shell: Shell) -> list[State]:
-        with ThreadPoolExecutor(2) as threads:
-            return list(threads.map(lambda site: site.state(shell), (self.source, self.target)))
+        return states([self.source, self.target], shell)
 
     def _check(self, shell: Shell) -> str:
         def pending() -> str | None:
@@ -176,13 +172,20 @@ class Switch:
                 raise StepFailed(
                     _other_passwords(roles, self.target), "then run this again", has_explained=True
                 )
-            return why_not_switch(source, target)
+            # The order comes first, because a standby site that polls at its idle rate is too far behind.
+            refusal = self._hurry(shell)
+            return why_not_switch(source, target) or refusal
 
-        # If the standby site is down, the checks say so.
-        with suppress(StepFailed):
-            self.target.order(shell, "hurry")
         _await(shell, CHECK_S, pending)
         return "passed"
+
+    def _hurry(self, shell: Shell) -> str | None:
+        """Tell the standby site that the switch means it, and return its refusal, or None."""
+        try:
+            self.target.order(shell, "hurry")
+        except StepFailed as refusal:
+            return str(refusal)
+        return None
 
     def _retire(self, shell: Shell) -> str:
         def pending() -> str | None:
@@ -217,7 +220,7 @@ def _plan_takeover(site: Site, shell: Shell, say: Callable[[str], None], *, is_c
         site.state(shell, with_archive=True),
         Step("activate", f"activate {site.name}", partial(_await_active, site)),
     )
-    if state.marked == site.name and state.kind != "switch":
+    if state.marked == site.name and state.is_named and state.kind != "switch":
         return [activate]
     if why := why_not_take_over(state):
         raise StepFailed(f"{site.name} cannot take over: {why}", "kube-flask site status")

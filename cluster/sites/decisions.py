@@ -2,7 +2,7 @@
 
 from cluster.sites.site import State
 
-__all__ = ["describe", "loss", "why_not_switch", "why_not_take_over"]
+__all__ = ["describe", "loss", "problems_of", "why_not_switch", "why_not_take_over"]
 
 CURRENT_S = 8.0
 """A standby must have had all archived WAL this recently, because clients would wait while it catches up."""
@@ -19,6 +19,16 @@ def describe(state: State) -> str:
     return state.phase or "starting"
 
 
+def problems_of(state: State) -> list[str]:
+    """Return what is wrong with one site."""
+    problems = [*state.problems, *state.warnings]
+    if state.has_backup and state.writes != state.lineage:
+        problems.append(
+            f"it writes the lineage {state.writes}, but the standby site follows {state.lineage or 'none'}"
+        )
+    return problems
+
+
 def loss(standby: State, active: State | None) -> str:
     """Return what a takeover would lose. The standby's state must include the archive's."""
     if not standby.last_commit:
@@ -27,7 +37,8 @@ def loss(standby: State, active: State | None) -> str:
     if active is None or not active.primary:
         return lost
     if active.writes not in ("", standby.lineage):
-        return f"{lost}, because the lineage {active.writes} has no complete backup yet"
+        why = "is not the one that it follows" if active.has_backup else "has no complete backup yet"
+        return f"{lost}, because the lineage {active.writes} {why}"
     return f"{lost}, which is {max(active.lsn - standby.archived_lsn, 0) / MB:.1f} MB of WAL"
 
 
@@ -36,6 +47,8 @@ def why_not_switch(source: State, target: State) -> str | None:
     for which, state, phase in (("active", source, "active"), ("standby", target, "standby")):
         if state.phase != phase or state.problems:
             return f"the {which} site is not healthy: {'; '.join(state.problems) or state.phase}"
+    if source.warnings:
+        return source.warnings[0]
     if source.kind != "active" or source.writes != source.lineage:
         return "the active site has not begun to archive, or its first backup is not complete"
     if list(target.copies) != [source.lineage]:

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,7 @@ from cluster.operations.installation import CONFIG_MAP, STATEFUL_SET, Installati
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
-__all__ = ["Site", "State", "find"]
+__all__ = ["Site", "State", "find", "states"]
 
 FIND_S, STATUS_S, ARCHIVE_S, ORDER_S = 15.0, 20.0, 180.0, 900.0
 
@@ -23,6 +24,7 @@ class State:
 
     marked: the site that the newest marker names. writes: the lineage that the primary archives. copies: the lineages
     that a standby site replays. last_commit, archived_lsn: where the archive ends; only if that was asked for.
+    is_inert: the installation is a copy. is_named: the marker means this installation, and not another of that name.
     """
 
     phase: str = "unreachable"
@@ -39,6 +41,10 @@ class State:
     last_commit: str = ""
     archived_lsn: int = 0
     archive_error: str = ""
+    is_inert: bool = False
+    is_named: bool = True
+    has_backup: bool = False
+    warnings: Sequence[str] = ()
 
 
 @dataclass(frozen=True)
@@ -87,10 +93,16 @@ class Site:
         raise StepFailed(why, has_explained=True)
 
 
+def states(sites: Sequence[Site], shell: Shell, *, with_archive: bool = False) -> list[State]:
+    """Query the sites in parallel."""
+    with ThreadPoolExecutor(len(sites) or 1) as threads:
+        return list(threads.map(lambda site: site.state(shell, with_archive=with_archive), sites))
+
+
 def find(
     shell: Shell, settings: Settings, kubeconfig: Path | None, names: Sequence[str], namespaces: Sequence[str]
 ) -> list[Site]:
-    """Return the sites in these contexts and namespaces. A cluster that does not respond is reported and left out.
+    """Return the sites in these contexts and namespaces. Copies, and clusters that do not respond, are left out.
 
     Raises:
         StepFailed: there is no site, or the sites do not belong together.
@@ -106,6 +118,7 @@ def find(
                 sites += _sites(found["items"], program, cluster)
         except KubectlError as error:
             shell.announce(f"{cluster} was left out: {error.reason}")
+    sites = _without_copies(sites, shell)
     if not sites:
         raise StepFailed("no installation has the setting `site`", "name each site's cluster with --context")
     if len({site.repository for site in sites}) > 1 or len({site.name for site in sites}) < len(sites):
@@ -115,6 +128,13 @@ def find(
             "choose one pair with --context and --namespace, or correct their settings `backup` and `site`",
         )
     return sorted(sites, key=lambda site: site.name)
+
+
+def _without_copies(sites: Sequence[Site], shell: Shell) -> list[Site]:
+    copies = [site for site, state in zip(sites, states(sites, shell), strict=True) if state.is_inert]
+    for site in copies:
+        shell.announce(f"{site.installation} was left out: it is a copy, and not the site {site.name}")
+    return [site for site in sites if site not in copies]
 
 
 def _sites(config_maps: Sequence[Any], program: tuple[str, ...], cluster: str) -> Iterator[Site]:

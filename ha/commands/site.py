@@ -15,7 +15,8 @@ from ha.net.http import RequestError, call
 from ha.postgres.checkpoint import CHECKPOINTS_S
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, parse_lsn
 from ha.site.marker import Marker, newest
-from ha.site.report import newest_marker, phase
+from ha.site.record import SiteRecord
+from ha.site.report import newest_marker, phase, warnings
 from ha.site.repository import Repository
 from ha.site.state import REPOSITORY_ERRORS
 
@@ -39,17 +40,24 @@ def site(settings: Settings, action: str, to: str) -> int:
 
 def _describe(settings: Settings, report: Report, *, reads_archive: bool) -> dict[str, Any]:
     marker, archive = newest_marker(report.nodes), {}
-    if reads_archive:
+    is_inert = any((node.get("installation") or {}).get("is_inert") for node in report.nodes)
+    if reads_archive and not is_inert:
         try:
             repository = Repository(settings)
-            marker = newest([marker, *repository.markers()])
+            marker = newest([marker, *repository.listing().markers])
             archive = _archive(repository, marker) if marker else {}
         except REPOSITORY_ERRORS as error:
             archive = {"archive_error": failed(error)}
     name = primary_among([dict(node) for node in report.nodes])
     primary = next((node for node in report.nodes if node["name"] == name), None)
     copies = [node["site"] for node in report.nodes if "lag_s" in (node.get("site") or ())]
+    backup = (primary or {}).get("backup") or {}
+    records = [SiteRecord.from_json(node["site"]) for node in report.nodes if node.get("site")]
     return {
+        "is_inert": is_inert,
+        "is_named": any(record.is_named for record in records),
+        "warnings": warnings(report.nodes),
+        "has_backup": bool(backup.get("last")),
         "phase": phase(report.nodes),
         "problems": report.why,
         "term": marker.term if marker else 0,
@@ -58,7 +66,7 @@ def _describe(settings: Settings, report: Report, *, reads_archive: bool) -> dic
         "lineage": marker.lineage if marker else "",
         "primary": name or "",
         "lsn": parse_lsn(primary["lsn"]) if primary else 0,
-        "writes": (primary.get("backup") or {}).get("lineage", "") if primary else "",
+        "writes": backup.get("lineage", ""),
         "copies": sorted({copy["copy"] for copy in copies}),
         "behind": max((copy["behind"] or 0 for copy in copies), default=0),
         "lag_s": max((copy["lag_s"] for copy in copies), default=0),
@@ -79,7 +87,7 @@ def _archive(repository: Repository, marker: Marker) -> dict[str, Any]:
 
 
 def _order(settings: Settings, report: Report, action: str, to: str) -> str | None:
-    """Send `switch` to the primary, `hurry` to all instances, and `take-over` to the first that accepts it."""
+    """Send `switch` to the primary, `hurry` to all instances until one refuses, and `take-over` to the first that accepts it."""
     settings.secrets.require("peer_token")
     primary, why = primary_among([dict(node) for node in report.nodes]), "no instance is primary"
     for name in [str(node["name"]) for node in report.nodes if action != "switch" or node["name"] == primary]:
@@ -89,6 +97,6 @@ def _order(settings: Settings, report: Report, action: str, to: str) -> str | No
             why = "" if answer.ok else f"{name}: {answer.text.strip()}"
         except RequestError as error:
             why = f"{name} did not respond ({type(error).__name__})"
-        if not why and action != "hurry":
+        if bool(why) == (action == "hurry"):
             break
     return why or None

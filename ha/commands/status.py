@@ -83,6 +83,7 @@ class Report:
             *slow,
             *pending_upgrade(self.nodes),
             *undone,
+            *site.warnings(self.nodes),
             *backup_warnings(self.nodes, self.backup, time.time()),
         ]
 

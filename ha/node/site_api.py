@@ -19,14 +19,15 @@ def site_route(site: Site, decider: Decider) -> Route:
     """Return the route that starts a switch on the primary, and a takeover or faster polls on a standby site."""
 
     def handle(body: Any) -> Answer:
-        why = None
+        if site.is_inert:
+            return Answer(409, "this installation is a copy, and takes no part in the sites")
         match body:
             case {"do": "switch", "to": str(to)} if SITE.fullmatch(to):
                 why = decider.requests.ask(SiteAction(Do.RETIRE, to=to), COMMAND_S).why
             case {"do": "take-over"}:
                 why = site.take_over()
             case {"do": "hurry"}:
-                site.hurry()
+                why = site.prepare_switch()
             case _:
                 return Answer(400, "do must be switch, with a site's name in `to`, or take-over or hurry")
         return Answer(409, why) if why else Answer(200, "done")

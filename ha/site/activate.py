@@ -58,11 +58,8 @@ def promote(site: SiteState) -> None:
     site.step("the copy is promoted")
     with instance.voter.locked():
         now = site.record
-        site.save(
-            SiteRecord(
-                now.site, Role.ACTIVE, marker.term, now.marker, seal=now.seal, seals=seals, lineage=lineage
-            )
-        )
+        active = now.begin(now.site, Role.ACTIVE, marker.term)
+        site.save(replace(active, seal=now.seal, seals=seals, lineage=lineage))
     site.step(f"this site is active in term {marker.term}")
 
 
@@ -90,6 +87,8 @@ def is_vouched_for(record: SiteRecord, lineage: str) -> bool:
 def use_as_first_data(site: SiteState) -> bool:
     """Make the promoted copy PGDATA, and return whether there was one. Raises Unreachable and OSError."""
     instance, record, volume = site.instance, site.record, site.instance.volume
+    if site.is_inert:
+        return False
     if volume.site_copy.exists() and record.seals[:1] == (record.seal,):
         assert isinstance(instance.voter.record, Record)
         instance.voter.persist(replace(instance.voter.record, lineage=record.lineage))

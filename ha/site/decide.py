@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Record
-from ha.site.marker import Kind, Marker
+from ha.site.marker import Kind
 from ha.site.record import Retirement, Role, SiteRecord
 
 __all__ = ["Do", "SiteAction", "View", "is_final", "next_action"]
+
+COPIED = "this is a copy of a standby site's volume: delete it, or set restore.purpose to replacement"
 
 
 class Do(Enum):
@@ -44,15 +46,16 @@ class SiteAction:
 class View:
     """The input of one decision.
 
-    marker: the newest one from the repository or from a peer. peers: the records of the other voting instances; None if
-    one does not respond. newest_epoch: that of the newest primary among them, or -1. is_checked: since its start, the
-    agent has read the markers, or has met a peer that runs on without them.
+    heard: the record with the newest marker and claim from the repository or from a peer. peers: the records of the
+    other voting instances; None if one does not respond. newest_epoch: that of the newest primary among them, or -1.
+    is_checked: since its start, the agent has read the markers, or has met a peer that runs on without them.
     """
 
     name: str
     first: str
     record: SiteRecord
-    marker: Marker | None
+    heard: SiteRecord
+    is_inert: bool
     is_checked: bool
     me: NodeStatus
     peers: Mapping[str, SiteRecord | None]
@@ -89,10 +92,13 @@ class View:
 def next_action(view: View) -> SiteAction | None:
     """Return the next action, or None if the ordinary rules apply."""
     record = view.record
+    if view.is_inert:
+        # The ordinary rules would create an empty cluster beside a standby site's copy.
+        return SiteAction(Do.HOLD, COPIED) if record.role is Role.STANDBY else None
     if record.role is not Role.NEW and record.site != view.name:
         return SiteAction(Do.HOLD, f"this volume belongs to the site {record.site}: set site.name back")
-    if view.marker != record.marker:
-        return SiteAction(Do.SAVE, record=replace(record, marker=view.marker))
+    if view.heard != record:
+        return SiteAction(Do.SAVE, record=view.heard)
     if record.role is Role.ACTIVE:
         return _with_data(view)
     if not view.is_checked and record.role is Role.NEW:
@@ -105,36 +111,36 @@ def _await_repository() -> SiteAction:
 
 
 def _first_start(view: View) -> SiteAction:
-    marker = view.marker
+    record, marker = view.record, view.record.marker
     if active := _activated(view):
         return active
     if marker is None and view.name == view.first:
-        return SiteAction(Do.SAVE, "this is the first site", SiteRecord(view.name, Role.ACTIVE))
+        return SiteAction(Do.SAVE, "this is the first site", record.begin(view.name, Role.ACTIVE))
     if view.has_data:
         site = marker.site if marker else view.first
         why = f"this instance has data of its own, so it cannot follow the site {site}: correct `site` or `backup`"
-        return SiteAction(Do.HOLD, why)
-    return SiteAction(Do.SAVE, "this is a standby site", SiteRecord(view.name, Role.STANDBY, marker=marker))
+        return SiteAction(Do.STOP if view.is_running else Do.HOLD, why)
+    return SiteAction(Do.SAVE, "this is a standby site", record.begin(view.name, Role.STANDBY))
 
 
 def _activated(view: View) -> SiteAction | None:
     """Join this site's cluster if it is the active one. Until its first instance has promoted, it is not."""
-    marker, retirement = view.marker, view.record.retirement
+    record, marker, retirement = view.record, view.record.marker, view.record.retirement
     if marker is None or marker.site != view.name or (retirement and marker.term <= retirement.term):
         return None
     peer = next((one for one in view.others if one.role is Role.ACTIVE and one.term == marker.term), None)
-    if peer is None and marker.kind is not Kind.ACTIVE:
+    # Empty volumes may be about to be restored. A standby site only shares its name with the active one.
+    is_standby = any(one.role is Role.STANDBY for one in (record, *view.others))
+    if peer is None and (marker.kind is not Kind.ACTIVE or (is_standby and not record.is_named)):
         return None
-    joined = SiteRecord(
-        view.name, Role.ACTIVE, marker.term, marker, copy=view.record.copy, seal=view.record.seal
-    )
+    joined = replace(record.begin(view.name, Role.ACTIVE, marker.term), copy=record.copy, seal=record.seal)
     if peer:
         joined = replace(joined, seals=peer.seals, lineage=peer.lineage)
     return SiteAction(Do.SAVE, f"this site is active in term {marker.term}", joined)
 
 
 def _without_data(view: View) -> SiteAction:
-    record, marker = view.record, view.marker
+    record, marker = view.record, view.record.marker
     if active := _activated(view):
         return active
     if not view.is_voting:
@@ -181,13 +187,13 @@ def _may_join(view: View, retirement: Retirement) -> bool:
     return not is_bound and max(me.lsn, me.received) >= retirement.end
 
 
-def is_final(view: View, retirement: Retirement) -> bool:
+def is_final(records: Iterable[SiteRecord | None], retirement: Retirement) -> bool:
     """Return whether a majority has promised this retirement, so that the site can elect no further primary."""
-    return 2 * sum(one.retirement == retirement for one in (view.record, *view.others)) > retirement.members
+    return 2 * sum(one.retirement == retirement for one in records if one) > retirement.members
 
 
 def _retiring(view: View, retirement: Retirement) -> SiteAction:
-    if is_final(view, retirement):
+    if is_final([view.record, *view.others], retirement):
         return SiteAction(Do.ARCHIVE)
     if view.newest_epoch > retirement.epoch:
         why = "the other instances have elected a primary, so the site does not retire"

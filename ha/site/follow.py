@@ -119,6 +119,8 @@ class Follower:
 
     def _why_stop(self) -> str | None:
         record = self._site.record
+        if self._site.is_inert:
+            return "this installation is a copy"
         if record.role is not Role.STANDBY or (record.is_activating and record.is_sealed_for(record.marker)):
             return "the site becomes active"
         return "the pod is terminating" if self._instance.ending.is_set() else None

@@ -9,6 +9,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ha.site.claim import Claim, parse_claim
 from ha.site.marker import Kind, Marker, parse
 
 __all__ = ["FILE", "Retirement", "Role", "SiteRecord", "load", "why_setting_is_needed"]
@@ -55,6 +56,7 @@ class SiteRecord:
     - copy: the lineage that its copy replays, or "" if it has no usable copy.
     - seal: a random name, with the term as prefix, that its copy got when it stopped replaying for an activation.
     - seals, lineage: the copies that the site's first primary of this term descends from, and that primary's lineage.
+    - claim: the newest one for its site's name that it has heard of. installation: the ID of its own installation.
     """
 
     site: str = ""
@@ -67,6 +69,29 @@ class SiteRecord:
     seal: str = ""
     seals: tuple[str, ...] = ()
     lineage: str = ""
+    claim: Claim | None = None
+    installation: str = ""
+
+    def begin(self, site: str, role: Role, term: int = 0) -> SiteRecord:
+        """Return the record for a new role. It keeps only what the instance has heard of markers and claims."""
+        return SiteRecord(site, role, term, self.marker, claim=self.claim, installation=self.installation)
+
+    @property
+    def is_owner(self) -> bool:
+        """Whether the site's name belongs to this installation."""
+        return self.claim is not None and self.claim.id in ("", self.installation)
+
+    def next_claim(self, term: int = 0) -> Claim:
+        """Return the claim that gives this installation the site's name, for activations from `term` on."""
+        return Claim(self.site, self.claim.generation + 1 if self.claim else 1, self.installation, term)
+
+    @property
+    def is_named(self) -> bool:
+        """Whether the newest marker means this installation, and not another one with the same site name."""
+        marker, claim = self.marker, self.claim
+        if marker is None or claim is None:
+            return False
+        return self.is_owner and marker.site == claim.site and marker.term >= claim.term
 
     @property
     def is_deposed(self) -> bool:
@@ -87,8 +112,7 @@ class SiteRecord:
     def is_activating(self) -> bool:
         """Whether a switch or a takeover waits for this standby site."""
         marker = self.marker
-        is_named = marker is not None and marker.site == self.site and marker.kind is not Kind.ACTIVE
-        return self.role is Role.STANDBY and is_named
+        return self.role is Role.STANDBY and self.is_named and bool(marker and marker.kind is not Kind.ACTIVE)
 
     def is_sealed_for(self, marker: Marker | None) -> bool:
         """Return whether the copy has stopped replaying for the activation that this marker asks for."""
@@ -97,7 +121,8 @@ class SiteRecord:
     def to_json(self) -> dict[str, Any]:
         """Return the record as JSON."""
         retirement = self.retirement._asdict() if self.retirement else None
-        return vars(self) | {"marker": self.marker.name if self.marker else "", "retirement": retirement}
+        names = {key: one.name if (one := getattr(self, key)) else "" for key in ("marker", "claim")}
+        return vars(self) | names | {"retirement": retirement}
 
     @classmethod
     def from_json(cls, raw: Mapping[str, Any]) -> SiteRecord:
@@ -106,9 +131,10 @@ class SiteRecord:
             *(raw["retirement"][name] for name in Retirement._fields)
         )
         parsed = {"role": Role(raw["role"]), "marker": parse(raw["marker"]), "seals": tuple(raw["seals"])}
-        return cls(
-            **{each.name: raw[each.name] for each in fields(cls)} | parsed | {"retirement": retirement}
-        )
+        # In a release without claims, an installation was a site by its settings alone.
+        claim = parse_claim(raw.get("claim", Claim(raw["site"]).name))
+        plain = {each.name: raw[each.name] for each in fields(cls) if each.name in raw}
+        return cls(**plain | parsed | {"retirement": retirement, "claim": claim})
 
 
 def load(volume: Path) -> SiteRecord | None:

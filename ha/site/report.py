@@ -9,10 +9,19 @@ from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
 from ha.net.http import PREFIX
-from ha.site.marker import Marker, newest
+from ha.site.marker import Kind, Marker, newest
 from ha.site.record import Role, SiteRecord
 
-__all__ = ["families", "line", "newest_marker", "phase", "standby_problems"]
+__all__ = [
+    "families",
+    "line",
+    "names_another",
+    "newest_marker",
+    "not_owner",
+    "phase",
+    "standby_problems",
+    "warnings",
+]
 
 AgentStatus = Mapping[str, Any]
 LAG_S = 300
@@ -48,9 +57,32 @@ def line(nodes: Sequence[AgentStatus]) -> str | None:
     return f"site {name}: {now}" + (f", follows {marker.site}" if marker and now == "standby" else "")
 
 
-def standby_problems(nodes: Iterable[AgentStatus]) -> list[str]:
+def not_owner(site: str) -> str:
+    """Return the message for an active installation that does not own its site's name."""
+    return (
+        f"another installation is the site {site}, so the standby site does not follow this one: if this one replaces "
+        "it, set `restore.purpose: replacement`; otherwise remove the setting `site`"
+    )
+
+
+def names_another(site: str) -> str:
+    """Return the message for a standby site whose name is in a marker that means another installation."""
+    return f"the switch or takeover was meant for another installation of {site}: if that is gone, take over here"
+
+
+def warnings(nodes: Sequence[AgentStatus]) -> list[str]:
+    """Return what keeps an active site from being the one that the standby site follows."""
+    records = [record for record in _records(nodes) if record.is_active]
+    if any(record.marker for record in records) and not any(record.is_owner for record in records):
+        return [not_owner(records[0].site)]
+    return []
+
+
+def standby_problems(nodes: Sequence[AgentStatus]) -> list[str]:
     """Return one message for each instance of a standby site that could not take part in a takeover."""
-    why = []
+    why, marker, records = [], newest_marker(nodes), _records(nodes)
+    if marker and marker.kind is not Kind.ACTIVE and any(record.site == marker.site for record in records):
+        why.append(names_another(marker.site))
     for node in nodes:
         site = node.get("site") or {}
         if "error" in node:

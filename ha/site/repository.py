@@ -1,45 +1,58 @@
-"""Read and write markers, and find the archive's end with few requests.
+"""Read and write markers and claims, and find the archive's end with few requests.
 
-pgBackRest has no command that writes an arbitrary file. So a marker is an empty stanza, in a folder of its own that
-`pgbackrest info` does not read.
+pgBackRest has no command that writes an arbitrary file. So each of them is an empty stanza, in a folder of its own
+that `pgbackrest info` does not read.
 """
 
 from __future__ import annotations
 
 import json
 from pathlib import Path
+from typing import NamedTuple
 
 from ha.backup.catalog import Stanza
 from ha.backup.pgbackrest import FOLDER_DIGITS, PgBackRest, repository_path, stored_segments
 from ha.base.process import CommandFailed
 from ha.postgres.wal.wal_names import Segment
+from ha.site.claim import Claim, parse_claim
 from ha.site.marker import Marker, parse
 
-__all__ = ["Repository"]
+__all__ = ["Listing", "Repository"]
 
 SITES = "sites"
+
+
+class Listing(NamedTuple):
+    """All markers and claims in the repository."""
+
+    markers: tuple[Marker, ...] = ()
+    claims: tuple[Claim, ...] = ()
+
+    def has(self, entry: Marker | Claim) -> bool:
+        """Return whether the repository has this marker or claim."""
+        return entry in self.markers or entry in self.claims
 
 
 class Repository(PgBackRest):
     """The repository that the sites share. Methods raise CommandFailed, OSError, SettingsError and ValueError."""
 
-    def markers(self) -> list[Marker]:
-        """Return all markers. This takes two requests."""
+    def listing(self) -> Listing:
+        """Return all markers and claims. This takes two requests."""
         self.configure_reader()
         names = json.loads(self._run("--output=json", "repo-ls", f"{SITES}/archive"))
-        return [marker for name in names if (marker := parse(name))]
+        return Listing(tuple(filter(None, map(parse, names))), tuple(filter(None, map(parse_claim, names))))
 
-    def add(self, marker: Marker, data: Path) -> None:
-        """Write a marker unless it exists. data: any data directory, whose pg_control pgBackRest insists on reading."""
-        if marker in self.markers():
+    def add(self, entry: Marker | Claim, data: Path) -> None:
+        """Write an entry unless it exists. data: any data directory, whose pg_control pgBackRest insists on reading."""
+        if self.listing().has(entry):
             return
         folder = f"{repository_path(self._settings).rstrip('/')}/{SITES}"
         try:
             where = f"--repo1-path={folder}", f"--pg1-path={data}"
-            self._run(*where, "--no-online", "stanza-create", lineage=marker.name)
+            self._run(*where, "--no-online", "stanza-create", lineage=entry.name)
         except CommandFailed:
-            # pgBackRest refuses a stanza that another instance is creating. Its first file already makes the marker.
-            if marker not in self.markers():
+            # pgBackRest refuses a stanza that another instance is creating. Its first file already makes the entry.
+            if not self.listing().has(entry):
                 raise
 
     def newest_segment(self, stanza: Stanza) -> tuple[Segment, float] | None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import time
-from dataclasses import replace
 
 from ha.backup.archiving import ArchivePosition, ArchiveTerm
 from ha.base.timeouts import SWITCHOVER_S
@@ -17,6 +16,7 @@ from ha.quorum.sizes import sizes_that_count
 from ha.site.decide import Do, SiteAction, is_final
 from ha.site.marker import Kind, Marker
 from ha.site.record import Retirement, Role
+from ha.site.report import not_owner
 from ha.site.repository import Repository
 from ha.site.state import SiteState
 from ha.upgrade.last_wal import archive_last_wal
@@ -45,7 +45,7 @@ def retire(site: SiteState, to: str) -> str | None:
             site.step("the primary has shut down")
         # The standbys start no election during a switchover, so keep reporting one until they have read the proposal.
         deadline = time.monotonic() + SWITCHOVER_S
-        while not is_final(site.view(instance.status()), proposal) and time.monotonic() < deadline:
+        while not is_final([site.record, *site.peers().values()], proposal) and time.monotonic() < deadline:
             time.sleep(POLL_S)
     finally:
         voter.handing_over = False
@@ -59,6 +59,8 @@ def _why_not_switch(site: SiteState, to: str) -> str | None:
     archiving, me = instance.backups.archiving, instance.status()
     if not record.is_active or to == record.site:
         return f"the site {record.site} cannot switch to {to}: it is not active, or it is that site"
+    if not site.heard().is_owner or instance.installation.now.is_moved:
+        return not_owner(record.site)
     if record.marker != Marker(record.term, Kind.ACTIVE, archiving.lineage, record.site):
         return "the present lineage has no complete backup yet"
     if why := archiving.error or site.error:
@@ -139,7 +141,7 @@ def give_up_data(site: SiteState, action: SiteAction) -> None:
     with instance.voter.locked():
         instance.actions.stop(action.why)
         if action.record:
-            site.save(replace(action.record, marker=site.record.marker))
+            site.update(retirement=action.record.retirement, is_archived=action.record.is_archived)
         if action.do is Do.KEEP and site.record.retirement:
             _keep(site, site.record.retirement.lineage)
         elif action.do is Do.DELETE:

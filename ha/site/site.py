@@ -10,10 +10,12 @@ from ha.backup.pgbackrest import failed
 from ha.base import settings
 from ha.failover.instance import Instance
 from ha.site import activate, retire
+from ha.site.claim import Claim
 from ha.site.decide import Do, SiteAction
 from ha.site.follow import Follower
 from ha.site.marker import Kind, Marker
 from ha.site.record import Role
+from ha.site.report import names_another
 from ha.site.repository import Repository
 from ha.site.state import REPOSITORY_ERRORS, SiteState
 
@@ -64,28 +66,54 @@ class Site(SiteState):
                 activate.promote(self)
         return None
 
+    def prepare_switch(self) -> str | None:
+        """Give this standby site its name, and have it poll often. Return why no switch to it may begin, or None."""
+        self.hurry()
+        if self.record.role is not Role.STANDBY or not self.record.copy:
+            return None
+        try:
+            record = self.read_markers()
+            if record.is_owner or record.marker is None:
+                return None
+            if record.marker.site == record.site:
+                return names_another(record.site)
+            self._add(record.next_claim(record.marker.term + 1))
+            if (now := self.read_markers()).marker and now.marker.term > record.marker.term:
+                # The name's former owner may have read that marker before the claim, so leave the term to it.
+                self._add(now.next_claim(now.marker.term + 1))
+                self.read_markers()
+                return names_another(record.site)
+        except REPOSITORY_ERRORS as error:
+            return f"the backup repository does not work: {failed(error)}"
+        return None
+
     def take_over(self) -> str | None:
         """Write the marker that makes this standby site the active one. Return why that is not possible, or None."""
-        record, copy = self.record, self.instance.volume.site_copy
         try:
-            marker = self.read_markers()
-            if marker and marker.site == record.site and marker.kind is not Kind.SWITCH:
+            record = self.read_markers()
+            marker = record.marker
+            if record.is_named and marker and marker.kind is not Kind.SWITCH:
                 return None
-            if marker is None or record.role is not Role.STANDBY or not copy.exists():
+            if marker is None or record.role is not Role.STANDBY or not record.copy:
                 return "this instance has no copy yet"
-            Repository(self.instance.settings).add(
-                Marker(marker.term + 1, Kind.TAKEOVER, marker.lineage, record.site), copy
-            )
+            if not record.is_owner:
+                self._add(record.next_claim(marker.term + 1))
+            self._add(Marker(marker.term + 1, Kind.TAKEOVER, marker.lineage, record.site))
             self.read_markers()
         except REPOSITORY_ERRORS as error:
             return f"the backup repository does not work: {failed(error)}"
         return None
+
+    def _add(self, entry: Marker | Claim) -> None:
+        Repository(self.instance.settings).add(entry, self.instance.volume.site_copy)
 
     def status(self) -> dict[str, Any]:
         """Return the part of GET /status that the peers and `ha site` read.
 
         is_idle: a standby site's instance that works as it should. Its pod is ready, and its agent polls rarely.
         """
+        if self.is_inert:
+            return {}
         record, follower = self.record, self._follower
         found = record.to_json() | {"is_checked": self.is_checked, "error": follower.error or self.error}
         if record.role is not Role.STANDBY:

@@ -6,7 +6,7 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -16,10 +16,12 @@ from ha.base.process import CommandFailed
 from ha.base.settings import SettingsError, Site
 from ha.failover.instance import Instance
 from ha.postgres.monitoring.status import NodeStatus, primary_of
+from ha.site.claim import newest_claim
 from ha.site.decide import View
-from ha.site.marker import Kind, Marker, newest
+from ha.site.marker import newest
+from ha.site.publish import next_entry
 from ha.site.record import FILE, Role, SiteRecord, load
-from ha.site.repository import Repository
+from ha.site.repository import Listing, Repository
 
 __all__ = ["REPOSITORY_ERRORS", "SiteState"]
 
@@ -41,7 +43,7 @@ class SiteState:
         self._file = AtomicFile(instance.volume.root / FILE)
         self.record = SiteRecord()
         self._repository = Repository(instance.settings)
-        self._markers: list[Marker] = []
+        self._stored = Listing()
         self._began = self._read_at = self._hurry_until = float("-inf")
         self.is_checked = False
         self.error = ""
@@ -72,9 +74,24 @@ class SiteState:
         self.instance.settings.failpoints.hold("hold-in-site-switch", self.instance.heartbeat.beat)
 
     @property
+    def is_inert(self) -> bool:
+        """Whether this installation is a copy, which takes no part in the sites whatever its settings say."""
+        return self.instance.installation.now.is_inert
+
+    def heard(self, peers: Iterable[SiteRecord | None] = ()) -> SiteRecord:
+        """Return the record with the newest marker and claim, also if the decider has not saved them yet."""
+        records, stored = [self.record, *filter(None, peers)], self._stored
+        return replace(
+            records[0],
+            marker=newest([*stored.markers, *(one.marker for one in records)]),
+            claim=newest_claim(self._site.name, [*stored.claims, *(one.claim for one in records)]),
+            installation=self.instance.installation.now.id,
+        )
+
+    @property
     def is_deposed(self) -> bool:
-        """Whether the data's term has ended, also if the decider has not recorded that yet."""
-        return replace(self.record, marker=newest([self.record.marker, *self._markers])).is_deposed
+        """Whether the data's term has ended."""
+        return not self.is_inert and self.heard().is_deposed
 
     @property
     def is_hurried(self) -> bool:
@@ -103,8 +120,10 @@ class SiteState:
         instance = self.instance
         return len(instance.wanted().members) if instance.volume.empty else instance.voter.quorum.members
 
-    def view(self, me: NodeStatus) -> View:
-        """Return the input of a decision. The caller holds the vote lock."""
+    def view(self, me: NodeStatus) -> View | None:
+        """Return the input of a decision, or None if no rule about sites applies. The caller holds the vote lock."""
+        if self.is_inert and self.record.role is not Role.STANDBY:
+            return None
         instance, statuses = self.instance, self._statuses()
         peers = {name: _record_of(status) for name, status in statuses.items()}
         is_vouched = any(one and one.site.get("is_checked") for one in statuses.values())
@@ -114,9 +133,8 @@ class SiteState:
             name=self._site.name,
             first=self._site.first,
             record=self.record,
-            marker=newest(
-                [self.record.marker, *self._markers, *(one.marker for one in peers.values() if one)]
-            ),
+            heard=self.heard(peers.values()),
+            is_inert=self.is_inert,
             is_checked=self.is_checked,
             me=me,
             peers=peers,
@@ -130,14 +148,16 @@ class SiteState:
         )
 
     def poll(self) -> float:
-        """Read the markers when that is due, and announce a primary's lineage. Return the pause until the next call."""
+        """Read the markers when that is due, and write what they lack. Return the pause until the next call."""
+        if self.is_inert:
+            return 1.0
         try:
             if time.monotonic() - self._read_at >= self._period_s():
                 self._read_at = time.monotonic()
                 self.read_markers()
                 self.error = ""
             if not self.error:
-                self._announce()
+                self._publish()
         except REPOSITORY_ERRORS as error:
             if (why := failed(error)) != self.error:
                 log.warning("cannot use the sites' markers in the backup repository: %s", why)
@@ -153,20 +173,27 @@ class SiteState:
             return 0.0
         return MARKERS_S * (1 if instance.actions.primary else len(instance.wanted().instances))
 
-    def read_markers(self) -> Marker | None:
-        """Read the markers now, and return the newest. Raises REPOSITORY_ERRORS."""
-        self._markers = self._repository.markers()
+    def read_markers(self) -> SiteRecord:
+        """Read the markers and claims now, and return the record with the newest. Raises REPOSITORY_ERRORS."""
+        self._stored = self._repository.listing()
         self.is_checked = True
         self.instance.wake.set()
-        return newest([self.record.marker, *self._markers])
+        return self.heard()
 
-    def _announce(self) -> None:
-        """Make this primary's lineage the one that the standby site follows, as soon as it can be restored."""
-        instance, record = self.instance, self.record
+    def _publish(self) -> None:
+        """Claim the site's name, and have the standby site follow this primary's lineage once it can be restored."""
+        instance, record = self.instance, self.heard()
+        # Until an instance has data, its installation's ID is provisional, and a restore may yet make it a copy.
+        if not (instance.actions.primary or (record.role is Role.STANDBY and record.copy)):
+            return
         lineage, backups = instance.backups.archiving.lineage, instance.backups.status
-        marker = Marker(record.term, Kind.ACTIVE, lineage, record.site)
-        if record.is_active and lineage and backups and backups["last"] and marker not in self._markers:
-            self._repository.add(marker, instance.volume.pgdata)
+        restorable = lineage if backups and backups["last"] else ""
+        if not next_entry(record, self._stored, instance.installation.now, restorable):
+            return
+        # Another installation may have claimed the name since the last read.
+        if entry := next_entry(self.read_markers(), self._stored, instance.installation.now, restorable):
+            volume = instance.volume
+            self._repository.add(entry, volume.site_copy if volume.empty else volume.pgdata)
             self.read_markers()
 
 

@@ -2,7 +2,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.sites.decisions import loss, why_not_switch, why_not_take_over
+from cluster.sites.decisions import loss, problems_of, why_not_switch, why_not_take_over
 from cluster.sites.site import State
 
 ACTIVE = State("active", kind="active", lineage="L", writes="L", primary="postgres-0", lsn=5 << 20)
@@ -42,6 +42,13 @@ def test_a_switch_is_checked_first(source, target, why):
 def test_a_takeover_is_checked_first(state, why):
     found = why_not_take_over(state)
     assert found.startswith(why) if why else found is None
+
+
+def test_a_lineage_with_a_backup_must_be_the_one_that_the_standby_follows():
+    assert problems_of(replace(ACTIVE, has_backup=True)) == problems_of(replace(ACTIVE, writes="M")) == []
+    assert problems_of(replace(ACTIVE, writes="M", has_backup=True)) == [
+        "it writes the lineage M, but the standby site follows L"
+    ]
 
 
 def test_the_loss_names_the_time_and_what_else_is_known():

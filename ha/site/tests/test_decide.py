@@ -6,6 +6,7 @@ import pytest
 
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Record, Term
+from ha.site.claim import Claim
 from ha.site.decide import Do, View, next_action
 from ha.site.marker import Kind, Marker
 from ha.site.record import Retirement, Role, SiteRecord
@@ -15,15 +16,21 @@ EAST = Marker(0, Kind.ACTIVE, LINEAGE, "east")
 SWITCH, TAKEOVER = Marker(1, Kind.SWITCH, LINEAGE, "west", END), Marker(1, Kind.TAKEOVER, LINEAGE, "west")
 RETIREMENT = Retirement(0, EPOCH, 3, LINEAGE, "000000020000000000000003", 2, END, "west")
 
-ACTIVE = SiteRecord("east", Role.ACTIVE, 0, EAST)
+OURS, THEIRS = "a" * 16, "b" * 16
+CLAIM = Claim("west", 1, OURS)
+WEST = {"claim": CLAIM, "installation": OURS}
+
+ACTIVE = SiteRecord("east", Role.ACTIVE, 0, EAST, claim=Claim("east", 1, OURS), installation=OURS)
 RETIRED = replace(ACTIVE, retirement=RETIREMENT)
 ARCHIVED = replace(RETIRED, is_archived=True)
 DEPOSED = replace(ACTIVE, marker=TAKEOVER)
 GONE = SiteRecord("east", Role.STANDBY, marker=TAKEOVER)
-STANDBY = SiteRecord("west", Role.STANDBY, marker=EAST, copy=LINEAGE)
+STANDBY = SiteRecord("west", Role.STANDBY, marker=EAST, copy=LINEAGE, **WEST)
 NAMED = replace(STANDBY, marker=SWITCH)
 SEALED = replace(NAMED, seal="1-aa")
-PROMOTED = SiteRecord("west", Role.ACTIVE, 1, SWITCH, seals=("1-00", "1-aa"), lineage=LINEAGE)
+PROMOTED = SiteRecord("west", Role.ACTIVE, 1, SWITCH, seals=("1-00", "1-aa"), lineage=LINEAGE, **WEST)
+SECOND = replace(SEALED, installation=THEIRS)
+ANNOUNCED = SWITCH._replace(kind=Kind.ACTIVE)
 
 VOTES = Record(EPOCH, EPOCH, history=(Term(Epoch(0), 0), Term(EPOCH, 0x1000)))
 ME = NodeStatus("postgres-1", "standby", lsn=END, memory=VOTES)
@@ -36,7 +43,8 @@ def view(record, *peers, **changes):
         name=record.site or "east",
         first="east",
         record=record,
-        marker=record.marker,
+        heard=record,
+        is_inert=False,
         is_checked=True,
         me=ME,
         peers=dict(zip("ab", [*peers, None, None], strict=False)),
@@ -61,7 +69,7 @@ CASES = {
     "then it starts": (view(ACTIVE, is_running=False), None),
     "a renamed site neither starts nor retires": (view(ACTIVE, name="eats"), Do.HOLD),
     "another `first` changes nothing": (view(ACTIVE, first="west"), None),
-    "a newer marker is recorded first": (view(ACTIVE, marker=TAKEOVER), Do.SAVE),
+    "a newer marker is recorded first": (view(ACTIVE, heard=DEPOSED), Do.SAVE),
     "a new instance first reads the markers": (view(NEW, is_checked=False), Do.HOLD),
     "data of its own never follows another site": (view(NEW, name="west", has_data=True), Do.HOLD),
     "a standby joins a retirement": (view(ACTIVE, RETIRED), Do.JOIN),
@@ -112,6 +120,33 @@ CASES = {
     "not while a copy still replays": (view(SEALED, SEALED, NAMED, ordinal=0), Do.HOLD),
     "not while an instance is down": (view(SEALED, SEALED, ordinal=0), Do.HOLD),
     "but when all copies are sealed": (view(SEALED, SEALED, SEALED, ordinal=0), Do.PROMOTE),
+    "never those of a second west": (view(SECOND, SECOND, SECOND, ordinal=0), Do.FOLLOW),
+    "nor of a west that no order has addressed": (
+        view(replace(SEALED, claim=None), SEALED, SEALED, ordinal=0),
+        Do.FOLLOW,
+    ),
+    "nor of one that got the name for a later term": (
+        view(replace(SEALED, claim=CLAIM._replace(term=2)), SEALED, SEALED, ordinal=0),
+        Do.FOLLOW,
+    ),
+    "a west from before claims promotes": (
+        view(replace(SEALED, claim=Claim("west")), SEALED, SEALED, ordinal=0),
+        Do.PROMOTE,
+    ),
+    "an instance that missed the activation joins": (view(replace(STANDBY, marker=ANNOUNCED)), Do.SAVE),
+    "a second west follows the first": (view(replace(SECOND, marker=ANNOUNCED)), Do.FOLLOW),
+    "a second east keeps serving": (view(replace(ACTIVE, installation=THEIRS)), None),
+    "and obeys a takeover": (view(replace(DEPOSED, installation=THEIRS)), Do.STOP),
+    "a copy does not": (view(DEPOSED, is_inert=True), None),
+    "a copy waits for no marker": (view(NEW, is_checked=False, is_inert=True), None),
+    "a copy of a standby site's volume stays down": (
+        view(SEALED, SEALED, SEALED, ordinal=0, is_inert=True),
+        Do.HOLD,
+    ),
+    "a copy that is declared a replacement of the standby stops": (
+        view(NEW, name="west", has_data=True, is_running=True),
+        Do.STOP,
+    ),
     "never beside an active peer": (view(SEALED, PROMOTED, SEALED, ordinal=0), Do.SAVE),
 }
 

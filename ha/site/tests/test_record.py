@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from ha.site.claim import Claim, parse_claim
 from ha.site.marker import Kind, Marker, newest, parse
 from ha.site.record import FILE, Role, SiteRecord, load, why_setting_is_needed
 from ha.site.tests.test_decide import ACTIVE, DEPOSED, LINEAGE, RETIRED, STANDBY, SWITCH, TAKEOVER
@@ -15,9 +16,24 @@ STORED = """{"site": "east", "role": "active", "term": 0, "marker": "000000_acti
 "is_archived": false, "copy": "", "seal": "", "seals": [], "lineage": ""}"""
 
 
-def test_a_record_is_stored_in_this_form_and_a_later_release_may_add_keys():
-    assert json.loads(json.dumps(RETIRED.to_json())) == json.loads(STORED)
-    assert SiteRecord.from_json(json.loads(STORED) | {"later": 1}) == RETIRED
+def test_a_record_keeps_the_keys_of_earlier_releases_and_a_later_one_may_add_keys():
+    stored = json.loads(json.dumps(RETIRED.to_json()))
+    assert stored.items() >= json.loads(STORED).items()
+    assert SiteRecord.from_json(stored | {"later": 1}) == RETIRED
+
+
+def test_only_a_record_from_before_claims_owns_its_name_without_one():
+    old = SiteRecord.from_json(json.loads(STORED))
+    assert old == replace(RETIRED, claim=Claim("east"), installation="")
+    assert SiteRecord.from_json(old.to_json()).is_owner
+    assert not SiteRecord.from_json(replace(RETIRED, claim=None).to_json()).is_owner
+
+
+def test_a_claim_is_read_from_its_name_and_is_no_marker():
+    claim = Claim("west", 2, "0123456789abcdef", 7)
+    assert claim.name == "claim_west_000002_000007_0123456789abcdef"
+    assert parse_claim(claim.name) == claim
+    assert parse(claim.name) is parse_claim(SWITCH.name) is None
 
 
 def test_a_marker_is_read_from_its_name():
