@@ -11,7 +11,7 @@ from ha.backup.recovered_server import recovered_server
 from ha.backup.restore_from_backup import Unreachable, detach
 from ha.backup.succession import NONE
 from ha.base.atomic_file import sync_folder
-from ha.postgres.data_directory import discard_data
+from ha.postgres.data_removal import NeverAcknowledged, remove_data
 from ha.postgres.wal.timeline_files import ancestors_of, drop_unreached
 from ha.postgres.wal.wal_names import show_lsn
 from ha.quorum.record import Record
@@ -114,7 +114,7 @@ def use_as_clone(site: SiteState) -> bool:
     is_fit = isinstance(memory, Record) and is_vouched_for(site.record, memory.lineage)
     site.update(copy="", seal="")
     if not is_fit:
-        discard_data(volume.site_copy, instance.heartbeat.beat, live=volume.pgdata)
+        remove_data(volume.site_copy, NeverAcknowledged("an unused copy"), instance.heartbeat.beat)
         return False
     volume.clear_incoming(instance.heartbeat.beat)
     volume.site_copy.rename(volume.incoming)

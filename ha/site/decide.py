@@ -161,8 +161,8 @@ def _with_data(view: View) -> SiteAction | None:
         return _give_up_data(view, found)
     if record.retirement:
         return _retiring(view, record.retirement)
-    if record.is_deposed and (not view.has_data or not view.is_voting or _is_outvoted(view)):
-        return SiteAction(Do.SET_ASIDE if view.is_voting else Do.DELETE, "another site is active")
+    if record.is_deposed and (not view.has_data or _is_outvoted(view)):
+        return SiteAction(Do.SET_ASIDE, "another site is active")
     if found and _may_join(view, found):
         return SiteAction(Do.JOIN, "the site retires", replace(record, retirement=found))
     if record.is_deposed and view.is_running and view.admits_clients:
@@ -211,5 +211,7 @@ def _is_prefix(view: View, retirement: Retirement) -> bool:
 def _give_up_data(view: View, retirement: Retirement) -> SiteAction:
     record = replace(view.record, retirement=retirement, is_archived=True)
     if not retirement.archived:
-        return SiteAction(Do.SET_ASIDE, "the site has retired, and the archive lacks some of its WAL", record)
+        return SiteAction(
+            Do.SET_ASIDE, "the site has retired, and the repository cannot restore all its writes", record
+        )
     return SiteAction(Do.KEEP if _is_prefix(view, retirement) else Do.DELETE, "the site has retired", record)

@@ -15,7 +15,8 @@ from ha.backup.restore_from_backup import Unreachable
 from ha.base.atomic_file import sync_folder
 from ha.base.process import CommandFailed, back_off_s
 from ha.postgres.cloning.clone import Abandoned
-from ha.postgres.data_directory import discard_data, read_control
+from ha.postgres.data_directory import read_control
+from ha.postgres.data_removal import InRepository, NeverAcknowledged, NoKnownCopy, Reason, remove_data
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.version import why_unsupported
 from ha.postgres.wal.wal_end import end_at, end_of_wal, partial_record
@@ -276,8 +277,21 @@ class Follower:
         self.progress, self._exits, self._why_replace = Progress(current_at=self.progress.current_at), 0, ""
 
     def _discard_copy(self) -> None:
+        reason = self._why_discard()
+        # After a crash, a partly deleted copy must not be used, and one that is to be set aside must still be known.
+        if not isinstance(reason, NoKnownCopy):
+            self._site.update(copy="")
+        remove_data(self._copy, reason, self._beat)
         self._site.update(copy="")
-        discard_data(self._copy, self._beat, live=self._instance.volume.incoming)
+
+    def _why_discard(self) -> Reason:
+        """Return where else the copy's writes are. It may be the data with which this site was active."""
+        record, retirement = self._site.record, self._site.record.retirement
+        if retirement is None or record.copy != retirement.lineage:
+            return NeverAcknowledged("a copy of a backup")
+        if self._repository.can_restore(retirement.lineage, retirement.end):
+            return InRepository(retirement.lineage)
+        return NoKnownCopy(f"the backups of {retirement.lineage} lack writes that this site has acknowledged")
 
     def _add_first_history(self) -> None:
         """Add an empty history file, which the archive's replaces. It has none for a lineage's first timeline.

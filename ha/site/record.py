@@ -32,7 +32,7 @@ class Retirement(NamedTuple):
     """The end of a site's term: the primary of `epoch` has shut down, and its WAL ends at the LSN `end`.
 
     members: the number of voting instances. archived: the segment up to which the archive of `lineage` was complete, or
-    "" if WAL is missing in it. to: the site that takes over, or "" if one has done so already.
+    "" if the repository lacks WAL or a backup. to: the site that takes over, or "" if one has done so already.
     """
 
     term: int

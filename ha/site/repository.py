@@ -12,8 +12,9 @@ from typing import NamedTuple
 
 from ha.backup.catalog import Stanza
 from ha.backup.pgbackrest import FOLDER_DIGITS, PgBackRest, repository_path, stored_segments
+from ha.backup.recovery_target import parse_point
 from ha.base.process import CommandFailed
-from ha.postgres.wal.wal_names import Segment
+from ha.postgres.wal.wal_names import Segment, segment_of
 from ha.site.claim import Claim, parse_claim
 from ha.site.marker import Marker, parse
 
@@ -54,6 +55,12 @@ class Repository(PgBackRest):
             # pgBackRest refuses a stanza that another instance is creating. Its first file already makes the entry.
             if not self.listing().has(entry):
                 raise
+
+    def can_restore(self, lineage: str, end: int) -> bool:
+        """Return whether the lineage has a complete backup, and all WAL from there to the LSN `end` or beyond."""
+        self.configure_reader()
+        spans = self.spans(self.stanza(lineage), parse_point("latest"))
+        return bool(spans) and spans[-1].wal[-1].number >= segment_of(end - 1)
 
     def newest_segment(self, stanza: Stanza) -> tuple[Segment, float] | None:
         """Return the newest archived segment, and the Unix time at which it was stored. This takes four requests."""

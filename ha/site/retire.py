@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import shutil
 import time
+from pathlib import Path
 
-from ha.backup.archiving import ArchivePosition, ArchiveTerm
+from ha.backup.archive_position import histories, segment_at
 from ha.base.timeouts import SWITCHOVER_S
-from ha.postgres.data_directory import discard_data, read_control
+from ha.postgres.data_directory import read_control
+from ha.postgres.data_removal import InRepository, NeverAcknowledged, NoKnownCopy, Reason, remove_data
 from ha.postgres.wal.timeline_files import ancestors_of, drop_unreached
 from ha.postgres.wal.wal_end import end_at, end_of_wal
-from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, segment_named, segment_of
-from ha.quorum.record import Epoch, Record
+from ha.postgres.wal.wal_names import segment_named, segment_of
+from ha.quorum.record import Record
 from ha.quorum.sizes import sizes_that_count
 from ha.site.decide import Do, SiteAction, is_final
 from ha.site.marker import Kind, Marker
@@ -19,7 +21,6 @@ from ha.site.record import Retirement, Role
 from ha.site.report import not_owner
 from ha.site.repository import Repository
 from ha.site.state import SiteState
-from ha.upgrade.last_wal import archive_last_wal
 
 __all__ = ["archive_last_segments", "give_up_data", "retire"]
 
@@ -117,22 +118,45 @@ def archive_last_segments(site: SiteState) -> None:
     assert retirement is not None
     pgdata, repository = instance.volume.pgdata, Repository(instance.settings)
     site.step("a majority of the instances has retired")
-    if archived := segment_named(retirement.archived):
-        wal, timeline, end = pgdata / "pg_wal", retirement.timeline, retirement.end
-        if end % SEGMENT_BYTES:
-            # The unused rest differs between instances, and the repository accepts only one content for a name.
-            end_at(wal / Segment(segment_of(end), timeline).name, end)
-        term = ArchiveTerm(Epoch(retirement.epoch), timeline, ancestors_of(wal, timeline), end)
-        archive_last_wal(repository, ArchivePosition(retirement.lineage, term, archived), pgdata, end)
+    is_switch = bool(retirement.to) and not site.is_deposed
+    if missing := _push_last_wal(repository, retirement, pgdata):
+        if is_switch:
+            # Another instance may have the segment. Without it, the other site must not continue this lineage.
+            raise OSError(f"{missing} is not archived, and this instance no longer has it")
+    else:
         site.step("the last WAL is archived")
-    if retirement.to:
+    # A switch begins only with a complete backup and archive. After a takeover, the lineage may have neither.
+    if not is_switch and not repository.can_restore(retirement.lineage, retirement.end):
+        retirement = retirement._replace(archived="")
+    if is_switch:
         repository.add(
             Marker(retirement.term + 1, Kind.SWITCH, retirement.lineage, retirement.to, retirement.end),
             pgdata,
         )
         site.read_markers()
         site.step(f"the marker names the site {retirement.to}")
-    site.update(is_archived=True)
+    site.update(retirement=retirement, is_archived=True)
+
+
+def _push_last_wal(repository: Repository, retirement: Retirement, pgdata: Path) -> str:
+    """Archive the WAL up to the retirement's end. Stop at a segment that is gone, and return its name, or else ""."""
+    if (archived := segment_named(retirement.archived)) is None:
+        return "some WAL"
+    wal, timeline, end = pgdata / "pg_wal", retirement.timeline, retirement.end
+    before = ancestors_of(wal, timeline)
+    repository.configure_reader()
+    for name in histories(archived.timeline, before, timeline):
+        # A missing history file does no harm, because the newest one lists all earlier timelines.
+        if (wal / name).exists():
+            repository.push(retirement.lineage, wal / name)
+    for number in range(archived.number + 1, segment_of(end - 1) + 1):
+        if not (file := wal / segment_at(number, before, timeline).name).exists():
+            return file.name
+        if number == segment_of(end):
+            # The unused rest differs between instances, and the repository accepts only one content for a name.
+            end_at(file, end)
+        repository.push(retirement.lineage, file)
+    return ""
 
 
 def give_up_data(site: SiteState, action: SiteAction) -> None:
@@ -144,10 +168,7 @@ def give_up_data(site: SiteState, action: SiteAction) -> None:
             site.update(retirement=action.record.retirement, is_archived=action.record.is_archived)
         if action.do is Do.KEEP and site.record.retirement:
             _keep(site, site.record.retirement.lineage)
-        elif action.do is Do.DELETE:
-            volume.disown()
-            volume.remove_data(beat)
-        volume.set_aside(beat)
+        volume.give_up(_reason(site, action), beat)
         instance.voter.load(empty=True)
         instance.rejoin.planned = None
         instance.failovers.restart_epochs()
@@ -155,9 +176,18 @@ def give_up_data(site: SiteState, action: SiteAction) -> None:
     site.step(f"this is a standby site now: {action.why}")
 
 
+def _reason(site: SiteState, action: SiteAction) -> Reason:
+    retirement = site.record.retirement
+    return (
+        InRepository(retirement.lineage)
+        if retirement and action.do is not Do.SET_ASIDE
+        else NoKnownCopy(action.why)
+    )
+
+
 def _keep(site: SiteState, lineage: str) -> None:
     volume = site.instance.volume
-    discard_data(volume.site_copy, site.instance.heartbeat.beat, live=volume.pgdata)
+    remove_data(volume.site_copy, NeverAcknowledged("an unused copy"), site.instance.heartbeat.beat)
     drop_unreached(volume.pgdata)
     # Nothing advances a slot on a standby site, so it would keep WAL until the volume is full.
     for slot in (volume.pgdata / "pg_replslot").iterdir():

@@ -33,6 +33,7 @@ def test_all_instances_archive_the_same_last_segment(site, monkeypatch, rest):
     pushed = {}
     monkeypatch.setattr(Repository, "configure_reader", lambda _: None)
     monkeypatch.setattr(Repository, "push", lambda _, __, wal: pushed.update({wal.name: wal.read_bytes()}))
+    monkeypatch.setattr(Repository, "can_restore", lambda *_: True)
     file(site.instance.volume.pgdata, 1).write_bytes((b"w" * 120 + rest).ljust(SEGMENT, b"\0"))
     site.update(retirement=Retirement(0, 4, 3, "first", Segment(0, 1).name, 1, END))
     retire.archive_last_segments(site)
