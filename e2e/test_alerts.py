@@ -95,6 +95,8 @@ def series(values: dict[str, int | None], namespace: str, name: str) -> list[dic
             {**STANDBY, "site_standby": 0},
             ["NoPrimary", "NoPooler", "WritesBlocked", "InstanceDown", "NoBackup"],
         ),
+        (SITE, {**STANDBY, "site_standby": None, 'site_standby{site_name="west"}': 1}, []),
+        (SITE, {PRIMARY: 0, 'site_standby{site_name="east"}': 1}, ["NoPrimary"]),
         (SITE, {**STANDBY, "site_lag_seconds": 400}, ["SiteBehind"]),
         (SITE, {**STANDBY, "site_archive_age_seconds": 1300}, ["SiteArchiveStopped"]),
     ],

@@ -6,6 +6,7 @@ import subprocess
 import threading
 import time
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -13,7 +14,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from cluster.kind import load_images
 from cluster.shell import Shell
-from e2e.support.sites import EARLIER, INSTANCES, SiteWriters, two_sites
+from e2e.support.sites import EARLIER, INSTANCES, Site, SiteWriters, two_sites
 from e2e.support.upgraded_deployment import DATABASE, NEW, OLD
 from e2e.support.version_images import REPOSITORY, version_tag
 from e2e.support.waiting import eventually
@@ -34,6 +35,7 @@ STEPS = (
     "the copy becomes the primary",
     "the copy becomes a standby",
 )
+SWITCH_WAL = "SELECT pg_switch_wal()"
 GROW = """CREATE TABLE {0} WITH (fillfactor = 10) AS SELECT g, repeat('x', 700) FROM generate_series(1, {1} * 128) g"""
 """Creates a table of that many MB. Each page has one row, so that it takes little WAL."""
 
@@ -227,6 +229,54 @@ def test_a_running_site_retires_when_it_can_read_the_repository_again(sites, mea
     sites.await_copy()
 
 
+def test_a_rehearsed_restore_is_left_out_of_the_sites(sites):
+    """The copy has the active site's settings, as the manual on backups creates it."""
+    active, standby = sites.roles()
+    copy, lineage = (
+        Site(replace(active.deployment, namespace="again", out="again"), "", "", ""),
+        active.wait_for_backup(),
+    )
+    active.on_primary("CREATE TABLE origin (name text)")
+    try:
+        copy.install(*active.site_setting, f"restore.lineage={lineage}", "postgres.nodes=1")
+        assert copy.wait_for_backup() != lineage
+        copy.sql(
+            INSTANCES[0], "DROP TABLE IF EXISTS origin", "CREATE TABLE origin AS SELECT 'staging'", SWITCH_WAL
+        )
+        active.on_primary("INSERT INTO origin VALUES ('production')", SWITCH_WAL)
+        written = datetime.now(UTC)
+        eventually(
+            lambda: last_commit(sites.run("status")), lambda at: at > written, within=DEADLINES.healthy
+        )
+        done = sites.run("status")
+        assert done.returncode == 0
+        assert f"it is a copy, and not the site {active.name}" in done.stdout
+        done = sites.run("take-over", f"--at={standby.name}", "--yes")
+        assert done.returncode == 0
+        assert "IS ACTIVE AND HEALTHY" in done.stdout
+        assert standby.on_primary("TABLE origin") == ["production"]
+        active.await_phase("standby")
+        assert copy.sql(INSTANCES[0], "TABLE origin") == ["staging"]
+    finally:
+        copy.remove()
+    sites.await_copy()
+
+
+def test_a_takeover_needs_no_repository_and_the_former_site_retires_when_that_returns(sites):
+    former, standby = sites.roles()
+    sites.repository.allow_only([])
+    done = sites.run("take-over", f"--at={standby.name}", "--yes")
+    assert done.returncode == 0
+    assert "the other site cannot learn of the takeover" in done.stdout
+    standby.on_primary("CREATE TABLE meanwhile AS SELECT 'here'")
+    standby.crash(INSTANCES)
+    assert standby.on_primary(f"TABLE {EARLIER}", "TABLE meanwhile") == ["here"] * 2
+    assert sites.run("status").returncode == 1
+    sites.repository.allow_all()
+    former.await_phase("standby")
+    sites.await_copy()
+
+
 def assert_follows(sites):
     """Write a row, and assert that a switch brings it to the other site."""
     sites.await_copy()
@@ -248,9 +298,7 @@ def test_the_standby_follows_through_failovers_without_a_copy(sites):
 
 def test_the_standby_follows_a_restore(sites):
     active, standby = sites.roles()
-    active.on_primary(
-        "SELECT pg_create_restore_point('before')", "CREATE TABLE mistake ()", "SELECT pg_switch_wal()"
-    )
+    active.on_primary("SELECT pg_create_restore_point('before')", "CREATE TABLE mistake ()", SWITCH_WAL)
     assert standby.ha("restore", "--at=latest", typed="kube-flask\n").returncode == 1
     done = active.ha("restore", "--at=before", typed="kube-flask\n")
     assert done.returncode == 0, done.stderr

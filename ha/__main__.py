@@ -127,6 +127,9 @@ def _add_internal_commands(commands: Subparsers) -> None:
     )
     site.add_argument("action", choices=("status", "archive", "hurry", "switch", "take-over"))
     site.add_argument("--to", default="", metavar="SITE", help="with switch: the site that takes over")
+    site.add_argument(
+        "--without-repository", action="store_true", help="with take-over: write the marker later"
+    )
     validate = commands.add_parser(
         "validate", help="(repmgrd hook) check whether this instance may be promoted"
     )
@@ -182,7 +185,7 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
         case "site":
             from ha.commands.site import site
 
-            return site(settings, args.action, args.to)
+            return site(settings, args.action, args.to, without_repository=args.without_repository)
         case "reconnect":
             from ha.commands.reconnect import reconnect
 

@@ -49,7 +49,8 @@ def _rule(alert: Alert, settings: Settings) -> dict[str, Any]:
     ours = f'namespace="{settings.namespace}", {NAME_LABEL}="{settings.name}"'
     expr = alert.expr
     if settings.site.name and alert.name in NEED_A_PRIMARY:
-        expr += " unless on () kube_flask_site_standby == 1"
+        # One Prometheus may have both sites under the same labels. Agents of older releases do not name their site.
+        expr += f' unless on () kube_flask_site_standby{{site_name=~"{settings.site.name}|"}} == 1'
     expr = METRIC.sub(lambda metric: f"{metric[1]}{{{', '.join(filter(None, (ours, metric[2])))}}}", expr)
     # Aggregations and absent() drop these labels, and Alertmanager needs them to tell deployments apart.
     labels = {"severity": alert.severity, "namespace": settings.namespace, NAME_LABEL: settings.name}

@@ -11,7 +11,16 @@ from rich.console import Console
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from cluster.sites import passwords
-from cluster.sites.decisions import describe, loss, problems_of, why_not_switch, why_not_take_over
+from cluster.sites.decisions import (
+    consequences,
+    describe,
+    loss,
+    problems_of,
+    recovery,
+    why_not_switch,
+    why_not_take_over,
+    why_unrelated,
+)
 from cluster.sites.site import Site, State, find, states
 from cluster.steps import Step, run_steps
 from cluster.waiting import attempts
@@ -24,6 +33,7 @@ POLL_S = 4.0
 CHECK_S = 45.0
 """How long the checks may take to pass. A new primary archives only after 10 s, and a standby may be behind."""
 WAIT_S = 900.0
+NO_OTHER = "The other site was not found, so it may be healthy. Name its cluster with --context to check."
 WHERE = {
     "--context": "a site's kubeconfig context; give one for each cluster",
     "--namespace": "search only this namespace; repeatable",
@@ -76,7 +86,9 @@ def run(args: argparse.Namespace, settings: Settings, console: Console) -> int:
         found = ", ".join(site.name for site in sites)
         raise StepFailed(f"there is no site {args.site}; found: {found}", "name its cluster with --context")
     if args.action == "take-over":
-        steps = _plan_takeover(target, shell, say, is_confirmed=args.yes)
+        steps = _plan_takeover(
+            target, shell, say, is_confirmed=args.yes, others=[one for one in sites if one != target]
+        )
     elif len(sites) != 2:
         raise StepFailed(f"this needs two sites, and found {len(sites)}", "name both clusters with --context")
     else:
@@ -96,13 +108,20 @@ def _status(sites: Sequence[Site], shell: Shell, say: Callable[[str], None]) -> 
     for site in (one for one in sites if found[one.name].phase == "standby"):
         lost = loss(found[site.name], found[active.name] if active else None)
         say(f"a takeover at {site.name} would lose {lost}")
-        if active and (roles := passwords.differing(active, site, shell)):
+        if active and (why := _why_no_pair(active, site, found[active.name], found[site.name])):
+            problems.append(why)
+        elif active and (roles := passwords.differing(active, site, shell)):
             problems.append(_other_passwords(roles, site))
     if sorted(state.phase for state in found.values()) != ["active", "standby"]:
         problems.append("expected one active and one standby site; name each site's cluster with --context")
     for problem in problems:
         say(typed(f"problem: {problem}"))
     return 1 if problems else 0
+
+
+def _why_no_pair(one: Site, other: Site, *both: State) -> str | None:
+    why = why_unrelated(*both, is_same_server=bool(one.endpoint) and one.endpoint == other.endpoint)
+    return why and f"{one.installation} and {other.installation} may not belong together: {why}"
 
 
 def _other_passwords(roles: Sequence[str], target: Site) -> str:
@@ -124,7 +143,7 @@ def _await(shell: Shell, within_s: float, pending: Callable[[], str | None]) -> 
 def _why_not_in(phase: str, state: State) -> str | None:
     if state.phase == phase and not state.problems:
         return None
-    return "; ".join([state.phase or "starting", *state.problems[:1]])
+    return "; ".join([state.phase or "starting", *state.problems[:2]])
 
 
 def _await_active(site: Site, shell: Shell) -> str:
@@ -151,12 +170,15 @@ class Switch:
 
     def copy_passwords(self, shell: Shell) -> str:
         """Copy the passwords to the standby site."""
-        if (phase := self.target.state(shell).phase) != "standby":
+        source, target = states([self.source, self.target], shell, with_archive=True)
+        if (phase := target.phase) != "standby":
             raise StepFailed(
                 f"{self.target.name} is not a standby site, but {phase or 'starting'}",
                 "name the standby site with --to",
                 has_explained=True,
             )
+        if why := _why_no_pair(self.source, self.target, source, target):
+            raise StepFailed(why, "check --context, or wait for the first backup", has_explained=True)
         roles = passwords.copy(self.source, self.target, shell)
         return f"copied those of {', '.join(roles)}" if roles else "they are the same already"
 
@@ -214,27 +236,39 @@ class Switch:
         return f"to return, run `kube-flask site switch --to {self.source.name}`"
 
 
-def _plan_takeover(site: Site, shell: Shell, say: Callable[[str], None], *, is_confirmed: bool) -> list[Step]:
+def _plan_takeover(
+    site: Site, shell: Shell, say: Callable[[str], None], *, is_confirmed: bool, others: Sequence[Site] = ()
+) -> list[Step]:
     """Check and ask. Raises StepFailed."""
-    state, activate = (
-        site.state(shell, with_archive=True),
-        Step("activate", f"activate {site.name}", partial(_await_active, site)),
-    )
+    found, state = states(others, shell), site.state(shell, with_archive=True)
+    activate = Step("activate", f"activate {site.name}", partial(_await_active, site))
     if state.marked == site.name and state.is_named and state.kind != "switch":
         return [activate]
     if why := why_not_take_over(state):
         raise StepFailed(f"{site.name} cannot take over: {why}", "kube-flask site status")
-    say(f"{site.name} has every commit up to {state.last_commit}. Later writes may be lost.")
-    say("Cut the other site's clients off first: it accepts writes until it reads the backup repository.")
+    kind, bucket, path = site.repository
+    say(f"This takes over at {site.name}, in {site.installation}, with the {kind} repository {bucket}{path}.")
+    for line in [_other_site(*one, site) for one in zip(others, found, strict=True)] or [NO_OTHER]:
+        say(typed(line))
+    for line in consequences(site.name, state):
+        say(typed(line))
     if not is_confirmed and _answer(f"Type {site.name} to continue: ") != site.name:
         raise StepFailed("nothing was done", "type the site's name in a terminal, or pass --yes")
 
     def mark(shell: Shell) -> str:
-        site.order(shell, "take-over")
-        recover = f"kube-flask restore --lineage {state.lineage} --at latest --table ..."
-        return f"once the other site is back, `{recover}` recovers its last rows"
+        site.order(shell, "take-over", *(["--without-repository"] if state.archive_error else []))
+        return recovery(state, next((one for one in found if one.phase == "active"), None))
 
     return [Step("mark", "marker", mark), activate]
+
+
+def _other_site(other: Site, state: State, target: Site) -> str:
+    where = f"{other.name}, in {other.installation},"
+    if state.phase == "active" and not state.problems:
+        return (
+            f"{where} IS ACTIVE AND HEALTHY. `kube-flask site switch --to {target.name}` would lose no write."
+        )
+    return f"{where} is {'; '.join([describe(state), *state.problems[:1]])}"
 
 
 def _answer(prompt: str) -> str:

@@ -1,8 +1,19 @@
 """Decide from the sites' states whether a switch or takeover may begin, and say what a takeover would lose."""
 
+import re
+
 from cluster.sites.site import State
 
-__all__ = ["describe", "loss", "problems_of", "why_not_switch", "why_not_take_over"]
+__all__ = [
+    "consequences",
+    "describe",
+    "loss",
+    "problems_of",
+    "recovery",
+    "why_not_switch",
+    "why_not_take_over",
+    "why_unrelated",
+]
 
 CURRENT_S = 8.0
 """A standby must have had all archived WAL this recently, because clients would wait while it catches up."""
@@ -21,7 +32,9 @@ def describe(state: State) -> str:
 
 def problems_of(state: State) -> list[str]:
     """Return what is wrong with one site."""
-    problems = [*state.problems, *state.warnings]
+    problems = list(
+        dict.fromkeys(filter(None, [*state.problems, *state.unfit, *state.warnings, state.archive_error]))
+    )
     if state.has_backup and state.writes != state.lineage:
         problems.append(
             f"it writes the lineage {state.writes}, but the standby site follows {state.lineage or 'none'}"
@@ -32,7 +45,7 @@ def problems_of(state: State) -> list[str]:
 def loss(standby: State, active: State | None) -> str:
     """Return what a takeover would lose. The standby's state must include the archive's."""
     if not standby.last_commit:
-        return f"an unknown amount: {standby.archive_error or 'there is no backup yet'}"
+        return f"an unknown amount: {standby.archive_error or 'there is no copy yet'}"
     lost = f"what was committed after {standby.last_commit}"
     if active is None or not active.primary:
         return lost
@@ -40,6 +53,18 @@ def loss(standby: State, active: State | None) -> str:
         why = "is not the one that it follows" if active.has_backup else "has no complete backup yet"
         return f"{lost}, because the lineage {active.writes} {why}"
     return f"{lost}, which is {max(active.lsn - standby.archived_lsn, 0) / MB:.1f} MB of WAL"
+
+
+def why_unrelated(one: State, other: State, *, is_same_server: bool) -> str | None:
+    """Return why two sites may not share a repository, or None. Equal settings can mean different servers."""
+    if one.lineage and other.lineage:
+        is_same = one.lineage == other.lineage
+        return (
+            None
+            if is_same
+            else f"their repositories name different lineages, {one.lineage} and {other.lineage}"
+        )
+    return None if is_same_server else "they do not both report a lineage, so their repositories may differ"
 
 
 def why_not_switch(source: State, target: State) -> str | None:
@@ -62,9 +87,48 @@ def why_not_take_over(state: State) -> str | None:
     """Return why a takeover at this site must not begin, or None. The state must include the archive's."""
     if state.phase not in ("standby", "activating"):
         return f"the site is {state.phase or 'starting'}: {'; '.join(state.problems)}".removesuffix(": ")
-    if not state.last_commit:
-        return f"the archive cannot be read: {state.archive_error or 'there is no backup yet'}"
     # The active site would retire at once, and this one could not begin.
-    if down := [problem for problem in state.problems if " is unreachable" in problem]:
-        return f"a takeover needs all voting instances: {'; '.join(down)}"
+    down = [problem for problem in state.problems if re.match(r"instance \S+ is unreachable", problem)]
+    if down or state.unfit:
+        return f"a takeover needs all voting instances, each with a copy: {'; '.join([*down, *state.unfit])}"
+    if not state.last_commit:
+        return f"it does not say what its copies have: {state.archive_error or 'there is no backup yet'}"
     return None
+
+
+def consequences(name: str, state: State) -> list[str]:
+    """Return what an operator must know before a takeover at this site. The state must include the archive's."""
+    lines = [f"problem: {problem}" for problem in problems_of(state)]
+    lines.append(
+        f"{name} has replayed every commit up to {state.last_commit}. It adds what it can still read from the "
+        "archive. Later writes may be lost."
+    )
+    if state.kind == "takeover" and state.marked != name:
+        lines.append(
+            f"It has nothing that {state.marked} has written since its takeover, for lack of a backup."
+        )
+    elif list(state.copies) != [state.lineage]:
+        lines.append(
+            f"Unless it can restore {state.lineage}, it continues an earlier lineage, without those writes."
+        )
+    if state.archive_error:
+        lines.append(
+            f"Until the backup repository works again, {name} makes no backups, and the other site cannot learn of "
+            "the takeover. Keep that site's clients cut off until `kube-flask site status` shows it as the standby."
+        )
+    lines.append(
+        "Cut the other site's clients off first: it accepts writes until it reads the backup repository."
+    )
+    return lines
+
+
+def recovery(standby: State, former: State | None) -> str:
+    """Return how to recover the former site's last rows, given both states from before the takeover."""
+    aside = "its instances keep their data in pgdata.before"
+    if former and former.writes and not former.has_backup:
+        return f"the other site's lineage {former.writes} has no complete backup yet; without one, {aside}"
+    lineage = former.writes if former and former.writes else standby.lineage
+    if standby.kind == "takeover" and lineage == standby.lineage:
+        return f"the other site's lineage is unknown: once it is back, see `ha backups`; without a backup, {aside}"
+    restore = f"kube-flask restore --lineage {lineage} --at latest --table ..."
+    return f"once the other site is back, `{restore}` recovers its last rows; if the repository lacks any, {aside}"

@@ -1,8 +1,10 @@
 """Compare and copy the applications' passwords. A site that becomes active sets those of its own Secrets."""
 
-from cluster.operations.pods import Pods
+from cluster.operations.pods import Pods, Secret, encoded
+from cluster.operations.rotate_passwords import PREVIOUS_ROLE
 from cluster.shell import Shell
 from cluster.sites.site import Site
+from synth.constructs.create_secret import filled
 
 __all__ = ["copy", "differing"]
 
@@ -21,15 +23,50 @@ def _to_copy(source: Site, target: Site, shell: Shell) -> dict[str, str | None]:
     return {role: ours[role] for role in sorted(theirs) if ours.get(role) not in (None, theirs[role])}
 
 
+def _rotation(secret: Secret | None) -> tuple[str | None, ...]:
+    """Return what a `-current` Secret says: the role in use, its password, and the former role until `--finish`."""
+    if secret is None:
+        return ()
+    former = (secret.metadata.get("annotations") or {}).get(PREVIOUS_ROLE)
+    return secret.values.get("user"), secret.values.get(KEY), former
+
+
+def _rotated(source: Site, target: Site, shell: Shell) -> dict[str, Secret]:
+    """Return the source's `-current` Secrets that the target lacks or has in another state, by name."""
+    ours, theirs = Pods(source.installation, shell), Pods(target.installation, shell)
+    found = {}
+    for role in sorted(source.secrets.keys() & target.secrets.keys()):
+        name, current = f"{target.secrets[role]}-current", ours.secret(f"{source.secrets[role]}-current")
+        # A role's own Secret may have such a name too.
+        if current and current.values.get("user") in target.keys and name not in target.secrets.values():
+            found |= {name: current} if _rotation(current) != _rotation(theirs.secret(name)) else {}
+    return found
+
+
+def _write_current(target: Site, pods: Pods, name: str, current: Secret) -> None:
+    """Write a `-current` Secret as `kube-flask rotate` does. Its addresses are the target's own."""
+    if pods.secret(name):
+        pods.writable_secret(name)
+    user, password, former = _rotation(current)
+    annotations = {PREVIOUS_ROLE: former} if former else {}
+    metadata = {"name": name, "labels": target.installation.labels, "annotations": annotations}
+    data = encoded(filled(target.keys[str(user)], str(password)))
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data}
+    pods.kubectl("apply", "--server-side", "--force-conflicts", "--filename=-", payload=secret)
+
+
 def differing(source: Site, target: Site, shell: Shell) -> list[str]:
-    """Return the roles that would get another password at `target`. Raises StepFailed."""
-    return list(_to_copy(source, target, shell))
+    """Return the roles and `-current` Secrets that have another password at `target`. Raises StepFailed."""
+    return [*_to_copy(source, target, shell), *_rotated(source, target, shell)]
 
 
 def copy(source: Site, target: Site, shell: Shell) -> list[str]:
-    """Give the target's Secrets the source's passwords, and return the roles that changed. Raises StepFailed."""
+    """Give the target's Secrets the source's passwords, and return what has changed. Raises StepFailed."""
     passwords, pods = _to_copy(source, target, shell), Pods(target.installation, shell)
     for role, password in passwords.items():
         secret = pods.writable_secret(target.secrets[role])
         pods.patch_secret(target.secrets[role], {KEY: password}, since=secret)
-    return list(passwords)
+    rotated = _rotated(source, target, shell)
+    for name, current in rotated.items():
+        _write_current(target, pods, name, current)
+    return [*passwords, *rotated]

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
@@ -23,8 +23,11 @@ class State:
     """What a site reports. ha/commands/site.py writes these fields.
 
     marked: the site that the newest marker names. writes: the lineage that the primary archives. copies: the lineages
-    that a standby site replays. last_commit, archived_lsn: where the archive ends; only if that was asked for.
+    that a standby site replays.
     is_inert: the installation is a copy. is_named: the marker means this installation, and not another of that name.
+
+    Only with the archive: last_commit, archived_lsn: where the copy ends that a takeover would promote. unfit: the
+    voting instances without a usable copy. archive_error: why the repository cannot be read or, by a standby, written.
     """
 
     phase: str = "unreachable"
@@ -45,16 +48,23 @@ class State:
     is_named: bool = True
     has_backup: bool = False
     warnings: Sequence[str] = ()
+    unfit: Sequence[str] = ()
 
 
 @dataclass(frozen=True)
 class Site:
-    """One installation with the setting `site`. repository: where its backups are. secrets: by role."""
+    """One installation with the setting `site`.
+
+    repository: the kind, bucket and folder of its backups. endpoint: their server, or "" if the settings do not tell.
+    secrets, keys: by role, the name of its Secret and the templates for that Secret's keys.
+    """
 
     name: str
     installation: Installation
     repository: tuple[Any, ...]
     secrets: dict[str, str]
+    keys: dict[str, dict[str, str]] = field(default_factory=dict)
+    endpoint: str = ""
 
     def state(self, shell: Shell, *, with_archive: bool = False) -> State:
         """Return the site's state. If no pod reports it, the phase is `unreachable`."""
@@ -148,4 +158,7 @@ def _sites(config_maps: Sequence[Any], program: tuple[str, ...], cluster: str) -
             backup, roles = config["backup"], json.loads(data["databases.json"])["roles"]
             repository = backup["kind"], backup["bucket"], backup.get("path", f"/{config['cluster']}")
             secrets = {role: about["secret"] for role, about in roles.items() if about["secret"]}
-            yield Site(config["site"]["name"], installation, repository, secrets)
+            keys = {role: roles[role].get("keys", {}) for role in secrets}
+            # An Azure account is named in a Secret.
+            endpoint = "" if backup["kind"] == "azure" else f"{backup['host']}:{backup['port']}"
+            yield Site(config["site"]["name"], installation, repository, secrets, keys, endpoint)

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import json
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 from ha.backup.pgbackrest import failed
-from ha.backup.recovery_target import shown
 from ha.base.settings import Settings, SettingsError
 from ha.commands.status import Report, collect, primary_among
 from ha.commands.switchover import LIMIT_S
 from ha.net.http import RequestError, call
 from ha.postgres.checkpoint import CHECKPOINTS_S
-from ha.postgres.wal.wal_names import SEGMENT_BYTES, parse_lsn
-from ha.site.marker import Marker, newest
+from ha.postgres.wal.wal_names import parse_lsn
+from ha.site.marker import newest
 from ha.site.record import SiteRecord
 from ha.site.report import newest_marker, phase, warnings
 from ha.site.repository import Repository
@@ -23,31 +24,35 @@ from ha.site.state import REPOSITORY_ERRORS
 __all__ = ["site"]
 
 ORDER_S = 2 * LIMIT_S
+INSPECT_S = 45.0
 
 
-def site(settings: Settings, action: str, to: str) -> int:
+def site(settings: Settings, action: str, to: str, *, without_repository: bool = False) -> int:
     """Run one action, and return the exit code. Raises SettingsError."""
     if settings.site is None:
         raise SettingsError("the settings have no `site`")
+    if action != "status":
+        settings.secrets.require("peer_token")
     report = collect(settings)
     if action in ("status", "archive"):
         print(json.dumps(_describe(settings, report, reads_archive=action == "archive")))
         return 0
-    if why := _order(settings, report, action, to):
+    order = {"do": action, "to": to, "without_repository": without_repository}
+    if why := (action == "hurry" and _why_not_writable(settings)) or _order(settings, report, order):
         print(why, file=sys.stderr)
     return 1 if why else 0
 
 
 def _describe(settings: Settings, report: Report, *, reads_archive: bool) -> dict[str, Any]:
-    marker, archive = newest_marker(report.nodes), {}
+    marker, archive = newest_marker(report.nodes), dict[str, Any]()
     is_inert = any((node.get("installation") or {}).get("is_inert") for node in report.nodes)
     if reads_archive and not is_inert:
         try:
-            repository = Repository(settings)
-            marker = newest([marker, *repository.listing().markers])
-            archive = _archive(repository, marker) if marker else {}
+            marker = newest([marker, *Repository(settings).listing().markers])
         except REPOSITORY_ERRORS as error:
-            archive = {"archive_error": failed(error)}
+            archive = {"archive_error": f"the backup repository cannot be read: {failed(error)}"}
+        if phase(report.nodes) in ("standby", "activating"):
+            archive = (archive or {"archive_error": _why_not_writable(settings)}) | _copies(settings, report)
     name = primary_among([dict(node) for node in report.nodes])
     primary = next((node for node in report.nodes if node["name"] == name), None)
     copies = [node["site"] for node in report.nodes if "lag_s" in (node.get("site") or ())]
@@ -74,26 +79,46 @@ def _describe(settings: Settings, report: Report, *, reads_archive: bool) -> dic
     }
 
 
-def _archive(repository: Repository, marker: Marker) -> dict[str, Any]:
-    """Return the time of the last commit that a takeover would have, and the LSN at which that WAL ends."""
-    spans = repository.spans(repository.stanza(marker.lineage))
-    if not spans:
-        return {"archive_error": f"{marker.lineage} has no complete backup"}
-    last = spans[-1]
+def _why_not_writable(settings: Settings) -> str:
+    try:
+        Repository(settings).test_write()
+    except REPOSITORY_ERRORS as error:
+        return f"the backup repository cannot be written: {failed(error)}"
+    return ""
+
+
+def _copies(settings: Settings, report: Report) -> dict[str, Any]:
+    """Return how far the copy is that a takeover would promote, and which voting instances have no usable copy."""
+    names = [str(node["name"]) for node in report.nodes if "lag_s" in (node.get("site") or ())]
+    with ThreadPoolExecutor(len(names) or 1) as threads:
+        copies = dict(zip(names, threads.map(partial(_inspect, settings), names), strict=True))
+    first = copies.get(settings.member_at(0).name, {})
     return {
-        "last_commit": shown(last.ends or last.begins),
-        "archived_lsn": (last.wal[-1].number + 1) * SEGMENT_BYTES,
+        "last_commit": first.get("last_commit", ""),
+        "archived_lsn": first.get("lsn", 0),
+        "unfit": [f"instance {name}: {copy['unfit']}" for name, copy in copies.items() if "unfit" in copy],
     }
 
 
-def _order(settings: Settings, report: Report, action: str, to: str) -> str | None:
-    """Send `switch` to the primary, `hurry` to all instances until one refuses, and `take-over` to the first that accepts it."""
-    settings.secrets.require("peer_token")
+def _inspect(settings: Settings, name: str) -> dict[str, Any]:
+    try:
+        answer = call(
+            "POST", settings, settings.member(name).host, "site", INSPECT_S, order={"do": "inspect"}
+        )
+        # An agent of an older release does not know this order.
+        return dict(answer.json()) if answer.ok else {}
+    except (RequestError, ValueError) as error:
+        return {"unfit": f"it did not respond ({type(error).__name__})"}
+
+
+def _order(settings: Settings, report: Report, order: dict[str, Any]) -> str | None:
+    """Send `switch` to the primary, `hurry` to all until one refuses, and `take-over` to the first that accepts it."""
+    action = order["do"]
     primary, why = primary_among([dict(node) for node in report.nodes]), "no instance is primary"
     for name in [str(node["name"]) for node in report.nodes if action != "switch" or node["name"] == primary]:
         host, timeout_s = settings.member(name).host, ORDER_S + CHECKPOINTS_S * (action == "switch")
         try:
-            answer = call("POST", settings, host, "site", timeout_s, order={"do": action, "to": to})
+            answer = call("POST", settings, host, "site", timeout_s, order=order)
             why = "" if answer.ok else f"{name}: {answer.text.strip()}"
         except RequestError as error:
             why = f"{name} did not respond ({type(error).__name__})"

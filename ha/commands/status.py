@@ -52,6 +52,7 @@ AgentStatus = Mapping[str, Any]
 NO_FAILOVER = (
     "postgres.nodes is 1, so there is no failover, and only a backup survives the loss of the volume"
 )
+NO_POOLER = "no pooler pod was found behind the pgpool Service"
 ENLARGE = "enlarge its volume (kubectl edit pvc data-{name}) or delete data"
 
 
@@ -114,7 +115,9 @@ def pending_upgrade(nodes: Sequence[AgentStatus]) -> list[str]:
 def find_problems(nodes: Sequence[AgentStatus], pools: Sequence[AgentStatus]) -> list[str]:
     """Return one message for each reason why the cluster is not healthy."""
     if site.phase(nodes) == "standby":
-        return site.standby_problems(nodes)
+        # Poolers have no primary here, but must be there for the day on which the site becomes active.
+        down = [message for pool in pools if "error" in pool for message in _pooler_problems(pool, (), ())]
+        return [*site.standby_problems(nodes), *(down if pools else [NO_POOLER])]
     primaries = [node for node in nodes if node.get("role") == "primary"]
     names = [str(node["name"]) for node in primaries]
     why = []
@@ -140,7 +143,7 @@ def find_problems(nodes: Sequence[AgentStatus], pools: Sequence[AgentStatus]) ->
         why.append(f"the instances are on different timelines: {listed}")
     why += corruption_problems(nodes)
     if not pools:
-        why.append("no pooler pod was found behind the pgpool Service")
+        why.append(NO_POOLER)
     why += [message for pool in pools for message in _pooler_problems(pool, _routed_instances(nodes), names)]
     return why
 

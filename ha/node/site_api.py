@@ -16,7 +16,7 @@ __all__ = ["site_route"]
 
 
 def site_route(site: Site, decider: Decider) -> Route:
-    """Return the route that starts a switch on the primary, and a takeover or faster polls on a standby site."""
+    """Return the route that starts a switch on the primary, and takes the other orders on a standby site."""
 
     def handle(body: Any) -> Answer:
         if site.is_inert:
@@ -25,11 +25,15 @@ def site_route(site: Site, decider: Decider) -> Route:
             case {"do": "switch", "to": str(to)} if SITE.fullmatch(to):
                 why = decider.requests.ask(SiteAction(Do.RETIRE, to=to), COMMAND_S).why
             case {"do": "take-over"}:
-                why = site.take_over()
+                why = site.take_over(without_repository=body.get("without_repository") is True)
             case {"do": "hurry"}:
                 why = site.prepare_switch()
+            case {"do": "inspect"}:
+                return Answer(200, site.inspect_copy())
             case _:
-                return Answer(400, "do must be switch, with a site's name in `to`, or take-over or hurry")
+                return Answer(
+                    400, "do must be switch, with a site's name in `to`, or take-over, hurry or inspect"
+                )
         return Answer(409, why) if why else Answer(200, "done")
 
     return Route("POST", "/site", handle, Accepted(site.instance.settings.secrets, "peer_token"))

@@ -20,7 +20,7 @@ from ha.site.record import Role, SiteRecord
 from ha.site.replay import prepare_start
 from ha.site.state import SiteState
 
-__all__ = ["is_vouched_for", "promote", "use_as_clone", "use_as_first_data"]
+__all__ = ["is_ancestor", "is_vouched_for", "promote", "use_as_clone", "use_as_first_data"]
 
 
 def promote(site: SiteState) -> None:
@@ -30,10 +30,8 @@ def promote(site: SiteState) -> None:
     """
     instance, marker, data = site.instance, site.record.marker, site.instance.volume.site_copy
     assert marker is not None
-    seals = (
-        site.record.seal,
-        *(one.seal for one in site.peers().values() if one and one.is_sealed_for(marker)),
-    )
+    sealed = [one for one in site.peers().values() if one and one.is_sealed_for(marker)]
+    seals = site.record.seal, *(one.seal for one in sealed if is_ancestor(one, site.record))
     instance.actions.sampler.idle("empty", "promoting the copy")
     # From here on the copy leaves the archive's history, so it must never follow that again.
     site.update(copy="")
@@ -61,6 +59,14 @@ def promote(site: SiteState) -> None:
         active = now.begin(now.site, Role.ACTIVE, marker.term)
         site.save(replace(active, seal=now.seal, seals=seals, lineage=lineage))
     site.step(f"this site is active in term {marker.term}")
+
+
+def is_ancestor(peer: SiteRecord, first: SiteRecord) -> bool:
+    """Return whether a peer's sealed copy has no WAL that the first instance's lacks."""
+    # A switch ends all copies at the same LSN. Agents that record no end seal only at the archive's end, and in order.
+    if (first.marker and first.marker.kind is Kind.SWITCH) or not first.seal_branch:
+        return True
+    return peer.seal_branch == first.seal_branch and peer.seal_end <= first.seal_end
 
 
 def _wal_files(site: SiteState) -> list[str]:

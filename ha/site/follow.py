@@ -19,8 +19,9 @@ from ha.postgres.data_directory import read_control
 from ha.postgres.data_removal import InRepository, NeverAcknowledged, NoKnownCopy, Reason, remove_data
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.version import why_unsupported
-from ha.postgres.wal.wal_end import end_at, end_of_wal, partial_record
-from ha.postgres.wal.wal_names import Segment, history_name, parse_lsn, segment_of
+from ha.postgres.wal.wal_end import end_at, partial_record
+from ha.postgres.wal.wal_names import Segment, history_name, segment_of
+from ha.site.copy_files import checkpoint, is_consistent, wal_end
 from ha.site.marker import Kind, Marker
 from ha.site.record import Role
 from ha.site.replay import Replay
@@ -35,6 +36,8 @@ LIST_S = 7.0
 HURRIED_S = 3.0
 STALLED_S = 5.0
 """If a replay fetches no segment for this long although it is behind, the agent searches the archive for a hole."""
+LASTING_S = 20.0
+"""An error that stops the replay for this long counts as a gap: a later backup bridges it, or a takeover ends there."""
 BUSY_S, IDLE_S = 0.1, 1.0
 AGAIN_S, MAX_PAUSE_S = 2.0, 60.0
 MAX_EXITS = 3
@@ -90,6 +93,10 @@ class Follower:
         self._replay: Replay | None = None
         self._listed_for: object = None
         self._exits, self._why_replace, self._woken_at = 0, "", 0.0
+        self._failing_since: float | None = None
+        self._stuck_at: Marker | None = None
+        """The newest marker at the last attempt, if a lasting error then left no way to more WAL."""
+        self._searched_at = float("-inf")
         self.progress = Progress()
         self.error = ""
 
@@ -101,22 +108,32 @@ class Follower:
     def run(self) -> None:
         """Follow until the copy is sealed, the site is active or the pod terminates. Errors are retried."""
         self.progress, self._listed_for, failures = Progress(), None, 0
+        self._failing_since = self._stuck_at = None
         try:
             while not self._why_stop():
                 self._site.changed.clear()
+                marker = self._site.record.marker
                 try:
-                    pause_s = self._run_once()
-                    failures, self.error = 0, ""
+                    pause_s, failures = self._run_once(), 0
                 except Abandoned:
                     return
                 except (*REPOSITORY_ERRORS, Unreachable) as error:
                     failures, self.error = failures + 1, failed(error)
-                    pause_s = back_off_s(failures, AGAIN_S, MAX_PAUSE_S)
+                    self._stuck_at = marker if self._note_failure() >= LASTING_S else None
+                    is_awaited = self._site.record.is_activating
+                    pause_s = AGAIN_S if is_awaited else back_off_s(failures, AGAIN_S, MAX_PAUSE_S)
                     log.warning("cannot follow the active site, retrying in %.0f s: %s", pause_s, self.error)
                     self._say(f"cannot follow the active site: {self.error}")
                 self._pause(pause_s)
         finally:
+            self.error = ""
             self._stop_replay()
+
+    def _note_failure(self) -> float:
+        """Return for how long errors have kept the copy from advancing."""
+        now = time.monotonic()
+        self._failing_since = now if self._failing_since is None else self._failing_since
+        return now - self._failing_since
 
     def _why_stop(self) -> str | None:
         record = self._site.record
@@ -142,20 +159,57 @@ class Follower:
         if marker is None:
             self._say(self._site.error or "waiting for the first backup of the active site")
             return IDLE_S
+        if self._is_given_up(marker):
+            log.warning("decision site: the takeover does without the rest of the archive: %s", self.error)
+            self._seal(marker)
+            return BUSY_S
         if record.copy != marker.lineage or self._why_replace or not self._copy.exists():
-            self._restore(marker.lineage)
+            self._restore(marker.lineage, self._why_replace, keeps_old=self._is_takeover)
         awaited = self._awaited(marker) if record.is_activating else []
         # An activation needs a listing from after its marker, and the first instance one from after the others' seals.
         if (key := (marker, not awaited)) != self._listed_for or self._is_listing_due():
             self._list(marker.lineage)
             self._listed_for = key
         self._keep_replaying()
-        self._say(
-            f"waiting for the copy of {', '.join(awaited)}" if awaited else f"replaying {marker.lineage}"
-        )
+        self._check_fetches(marker)
+        waiting = f"waiting for the copy of {', '.join(awaited)}" if awaited else ""
+        self._say(self.error or waiting or f"replaying {marker.lineage}")
         if record.is_activating and not awaited and has_all(marker, self.progress):
             self._seal(marker)
         return IDLE_S if self.progress.is_current and not record.is_activating else BUSY_S
+
+    @property
+    def _is_takeover(self) -> bool:
+        record = self._site.record
+        return record.is_activating and record.marker is not None and record.marker.kind is Kind.TAKEOVER
+
+    def _is_given_up(self, marker: Marker) -> bool:
+        """Return whether a takeover must do with the copy as it is. A switch never does, because it loses no write."""
+        record = self._site.record
+        # The repository gets one more attempt after the marker, unless the operator has just seen it fail.
+        is_stuck = self._stuck_at == marker or (self._stuck_at is not None and record.is_unwritten)
+        is_usable = bool(record.copy) and self._exits < MAX_EXITS
+        return self._is_takeover and is_stuck and is_usable and is_consistent(self._copy)
+
+    def _check_fetches(self, marker: Marker) -> None:
+        """Report a segment that is listed but cannot be fetched. If that lasts, continue from a later backup."""
+        if not (error := self._replay.error() if self._replay else ""):
+            self.error = ""
+            return
+        failing_s, now = self._note_failure(), time.monotonic()
+        self.error = error if failing_s > STALLED_S else ""
+        if failing_s < LASTING_S or (self._stuck_at == marker and now - self._searched_at < MAX_PAUSE_S):
+            return
+        self._searched_at = now
+        backup = newest_intact(self._spans(marker.lineage))
+        if backup is None or backup.first <= self._last_segment() + 1:
+            self._stuck_at = marker
+            return
+        try:
+            self._restore(marker.lineage, error, keeps_old=True)
+        except (*REPOSITORY_ERRORS, Unreachable) as failure:
+            self._stuck_at = marker
+            log.warning("a later backup cannot replace the copy: %s", failed(failure))
 
     def _awaited(self, marker: Marker) -> list[str]:
         """Return the peers that must seal their copies first, so that none gets ahead of the copy that is promoted."""
@@ -205,8 +259,11 @@ class Follower:
         restored = self._restored(self._replay)
         if restored and (progress.position is None or restored > progress.position):
             progress.position, progress.moved_at, self._exits = restored, now, 0
+            self._failing_since = self._stuck_at = None
         if progress.is_current:
             progress.current_at = progress.listed_at
+            self._failing_since = self._stuck_at = None
+            self._replay.forget_error()
         elif now - max(progress.moved_at, self._woken_at) > IDLE_S:
             self._retry(self._replay, now)
 
@@ -222,8 +279,11 @@ class Follower:
     def _restored(self, replay: Replay) -> Segment | None:
         try:
             return replay.restored()
-        except CommandFailed:
+        except CommandFailed as failure:
             self._stop_replay()
+            if error := replay.error():
+                # PostgreSQL exits if it cannot fetch the history of its timeline, which says nothing about the copy.
+                raise Unreachable(error) from failure
             # The cause may be the repository. The next start then waits for a listing, and does not count.
             self._exits, self._listed_for = self._exits + 1, None
             self._why_replace = "PostgreSQL keeps exiting on the copy" if self._exits >= MAX_EXITS else ""
@@ -232,13 +292,13 @@ class Follower:
     def _own_timeline(self) -> int:
         return int(read_control(self._copy)["Latest checkpoint's TimeLineID"])
 
-    def _checkpoint(self) -> int:
-        return parse_lsn(read_control(self._copy)["Latest checkpoint location"])
+    def _last_segment(self) -> int:
+        position = self.progress.position
+        return position.number if position else segment_of(checkpoint(self._copy))
 
     def _search_hole(self) -> None:
         progress, spans = self.progress, self._spans(self._stanza.lineage)
-        last = progress.position.number if progress.position else segment_of(self._checkpoint())
-        if has_gap(last, spans):
+        if has_gap(self._last_segment(), spans):
             self._why_replace = "the archive has a gap"
         elif spans:
             progress.reachable = spans[-1].wal[-1]
@@ -249,24 +309,30 @@ class Follower:
         if replay:
             replay.finish()
 
-    def _restore(self, lineage: str) -> None:
-        """Replace the copy with the newest backup. The old copy stays until then, if there is space for both."""
-        volume, backup = self._instance.volume, newest_intact(self._spans(lineage))
+    def _restore(self, lineage: str, cause: str, *, keeps_old: bool) -> None:
+        """Replace the copy with the newest backup. The old copy stays until then, if there is space for both.
+
+        keeps_old: fail if there is not, because the repository may never deliver the backup.
+        """
+        volume, spans = self._instance.volume, self._spans(lineage)
+        backup, has_old = newest_intact(spans), bool(self._site.record.copy) and self._copy.exists()
         if why := why_unsupported(self._stanza.major, "the backup"):
             raise Unreachable(why)
         if backup is None:
             raise Unreachable(f"no backup of {lineage} is intact and has all WAL since")
-        self._stop_replay()
+        if has_old:
+            self._repository.read_wal_of(self._stanza, spans[-1], backup)
         volume.clear_incoming(self._beat)
         if (space := volume.disk_space()) and backup.size > space.free - space.bound:
+            if has_old and keeps_old:
+                raise Unreachable(f"this volume has no space for {backup.label} beside the present copy")
             self._discard_copy()
         if (space := volume.disk_space()) and backup.size > space.free:
             raise Unreachable(
                 f"the backup needs {backup.size // MB} MB, and this volume has {space.free // MB} MB"
             )
-        log.warning(
-            "decision site: restore a copy of %s: %s", lineage, self._why_replace or "there is none yet"
-        )
+        log.warning("decision site: restore a copy of %s: %s", lineage, cause or "there is none yet")
+        self._stop_replay()
         self._say(f"restoring {backup.label} of {lineage}")
         copy_backup(self._repository, volume, lineage, self._beat, self._why_stop)
         self._discard_copy()
@@ -275,9 +341,11 @@ class Follower:
         sync_folder(volume.root)
         self._site.update(copy=lineage)
         self.progress, self._exits, self._why_replace = Progress(current_at=self.progress.current_at), 0, ""
+        self._failing_since = self._stuck_at = None
 
     def _discard_copy(self) -> None:
         reason = self._why_discard()
+        self._stop_replay()
         # After a crash, a partly deleted copy must not be used, and one that is to be set aside must still be known.
         if not isinstance(reason, NoKnownCopy):
             self._site.update(copy="")
@@ -305,8 +373,9 @@ class Follower:
         """Stop replaying for good, and give the copy a name by which the first primary can vouch for it."""
         self._stop_replay()
         # PostgreSQL would ask the new primary for the rest of a partial record, which that primary may never have had.
-        _, end = end_of_wal(self._copy, self._checkpoint())
+        timeline, end = wal_end(self._copy)
         for file in partial_record(self._copy, end):
             end_at(file, end)
-        self._site.update(seal=f"{marker.term}-{secrets.token_hex(4)}")
+        seal, branch = f"{marker.term}-{secrets.token_hex(4)}", f"{self._site.record.copy}/{timeline}"
+        self._site.update(seal=seal, seal_branch=branch, seal_end=end)
         self._site.step("the copy is sealed")

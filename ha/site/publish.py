@@ -21,6 +21,13 @@ def next_entry(
         return claim
     if not record.is_owner:
         return None
+    if (
+        record.is_named
+        and record.marker
+        and record.marker.kind is Kind.TAKEOVER
+        and not stored.has(record.marker)
+    ):
+        return record.marker
     marker = Marker(record.term, Kind.ACTIVE, restorable, record.site)
     return marker if record.is_active and restorable and marker not in stored.markers else None
 

@@ -50,11 +50,12 @@ class SiteRecord:
     """One instance's state.
 
     - site: the name of its site.
-    - marker: the newest one that it has heard of.
+    - marker: the newest one that it has heard of. stored: the newest one that the repository is known to have.
     - retirement: it has promised neither to start PostgreSQL nor to vote, so that this retirement can become final.
     - is_archived: the retirement is final, and the repository has its last WAL and its marker.
     - copy: the lineage that its copy replays, or "" if it has no usable copy.
     - seal: a random name, with the term as prefix, that its copy got when it stopped replaying for an activation.
+    - seal_branch, seal_end: the lineage and timeline of the sealed copy's last WAL, and the LSN at which that ends.
     - seals, lineage: the copies that the site's first primary of this term descends from, and that primary's lineage.
     - claim: the newest one for its site's name that it has heard of. installation: the ID of its own installation.
     """
@@ -71,10 +72,21 @@ class SiteRecord:
     lineage: str = ""
     claim: Claim | None = None
     installation: str = ""
+    stored: Marker | None = None
+    seal_branch: str = ""
+    seal_end: int = 0
 
     def begin(self, site: str, role: Role, term: int = 0) -> SiteRecord:
         """Return the record for a new role. It keeps only what the instance has heard of markers and claims."""
-        return SiteRecord(site, role, term, self.marker, claim=self.claim, installation=self.installation)
+        return SiteRecord(
+            site,
+            role,
+            term,
+            self.marker,
+            claim=self.claim,
+            installation=self.installation,
+            stored=self.stored,
+        )
 
     @property
     def is_owner(self) -> bool:
@@ -92,6 +104,12 @@ class SiteRecord:
         if marker is None or claim is None:
             return False
         return self.is_owner and marker.site == claim.site and marker.term >= claim.term
+
+    @property
+    def is_unwritten(self) -> bool:
+        """Whether this site has taken over without the repository, which does not have the marker yet."""
+        marker = self.marker
+        return self.is_named and marker is not None and marker.kind is Kind.TAKEOVER and marker != self.stored
 
     @property
     def is_deposed(self) -> bool:
@@ -121,7 +139,9 @@ class SiteRecord:
     def to_json(self) -> dict[str, Any]:
         """Return the record as JSON."""
         retirement = self.retirement._asdict() if self.retirement else None
-        names = {key: one.name if (one := getattr(self, key)) else "" for key in ("marker", "claim")}
+        names = {
+            key: one.name if (one := getattr(self, key)) else "" for key in ("marker", "stored", "claim")
+        }
         return vars(self) | names | {"retirement": retirement}
 
     @classmethod
@@ -133,8 +153,9 @@ class SiteRecord:
         parsed = {"role": Role(raw["role"]), "marker": parse(raw["marker"]), "seals": tuple(raw["seals"])}
         # In a release without claims, an installation was a site by its settings alone.
         claim = parse_claim(raw.get("claim", Claim(raw["site"]).name))
+        stored = parse(raw.get("stored", raw["marker"]))
         plain = {each.name: raw[each.name] for each in fields(cls) if each.name in raw}
-        return cls(**plain | parsed | {"retirement": retirement, "claim": claim})
+        return cls(**plain | parsed | {"retirement": retirement, "claim": claim, "stored": stored})
 
 
 def load(volume: Path) -> SiteRecord | None:

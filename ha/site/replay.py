@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
+from ha.backup.failure import failed
 from ha.backup.recovered_server import STOP_S, important
 from ha.base.process import CommandFailed, stop
 from ha.base.settings import Settings
@@ -16,10 +17,12 @@ from ha.postgres.config.files import render_config
 from ha.postgres.version import activate, major_of
 from ha.postgres.wal.wal_names import Segment, segment_named
 
-__all__ = ["Replay", "prepare_start"]
+__all__ = ["Replay", "prepare_start", "restore_command"]
 
 RESTORED = "site-restored"
 """The file in the run folder in which restore_command notes the last segment that it has fetched."""
+ERROR = "site-fetch-error"
+"""The file in which it notes why a fetch has failed, until a segment arrives."""
 PARAMETERS = {
     # The agent wakes the replay when the archive has grown, so that an idle site makes few requests.
     "wal_retrieve_retry_interval": "1h",
@@ -36,6 +39,14 @@ def prepare_start(settings: Settings, data: Path, signal_file: str) -> None:
     render_config(settings, standby_floor(data))
 
 
+def restore_command(fetch: str, restored: Path, error: Path) -> str:
+    """Wrap pgBackRest's command, so that it notes its results. It exits with 1 if the archive lacks the file."""
+    return (
+        f"{fetch} 2>{error}.new; case $?:%f in 0:*.history) ;; 0:*) echo %f >{restored}; rm -f {error};; "
+        f"1:*) exit 1;; *) mv {error}.new {error}; exit 1;; esac"
+    )
+
+
 class Replay(ExitStack):
     """A running replay up to the end of `timeline`. `close` ends it with an immediate shutdown.
 
@@ -47,11 +58,12 @@ class Replay(ExitStack):
     ) -> None:
         super().__init__()
         self.timeline, self._data, self._beat = timeline, data, beat
-        self._restored = settings.run / RESTORED
+        self._restored, self._error = settings.run / RESTORED, settings.run / ERROR
         self._restored.unlink(missing_ok=True)
+        self.forget_error()
         prepare_start(settings, data, "standby.signal")
         recovery = {
-            "restore_command": f"{fetch} 2>/dev/null && case %f in *.history) ;; *) echo %f > {self._restored};; esac",
+            "restore_command": restore_command(fetch, self._restored, self._error),
             # `latest` would stop at a timeline number that a failed promotion has skipped.
             "recovery_target_timeline": str(timeline),
         }
@@ -65,6 +77,18 @@ class Replay(ExitStack):
         name = self._restored.read_text().strip() if self._restored.exists() else ""
         # PostgreSQL renames this file after restore_command has ended. A shutdown before that would lose the segment.
         return None if (self._data / "pg_wal" / "RECOVERYXLOG").exists() else segment_named(name)
+
+    def error(self) -> str:
+        """Return why the last fetch has failed, or "" if a segment has arrived since."""
+        try:
+            output = self._error.read_text(errors="replace")
+        except FileNotFoundError:
+            return ""
+        return f"WAL cannot be fetched: {failed(OSError(output)) or 'pgBackRest was killed'}"
+
+    def forget_error(self) -> None:
+        """Forget a failed fetch."""
+        self._error.unlink(missing_ok=True)
 
     def wake(self) -> None:
         """Have PostgreSQL ask the archive for its next segment now."""

@@ -75,6 +75,10 @@ def warnings(nodes: Sequence[AgentStatus]) -> list[str]:
     records = [record for record in _records(nodes) if record.is_active]
     if any(record.marker for record in records) and not any(record.is_owner for record in records):
         return [not_owner(records[0].site)]
+    if records and all(record.is_unwritten for record in records):
+        return [
+            "the backup repository lacks the takeover's marker, so the former site may still accept writes"
+        ]
     return []
 
 
@@ -100,7 +104,10 @@ def families(site: Mapping[str, Any], now: float) -> Iterator[Metric]:
         return
     record = SiteRecord.from_json(site)
     is_standby = record.role is Role.STANDBY and not record.is_activating
-    yield _gauge("site_standby", "1 while this instance belongs to a standby site.", is_standby)
+    text = "1 while this instance belongs to a standby site."
+    standby = GaugeMetricFamily(f"{PREFIX}site_standby", text, labels=["site_name"])
+    standby.add_metric([record.site], float(is_standby))
+    yield standby
     if "lag_s" in site:
         yield _gauge("site_lag_seconds", "Time since the copy last had all archived WAL.", site["lag_s"])
     if site.get("archived_at"):

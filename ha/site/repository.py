@@ -1,7 +1,7 @@
 """Read and write markers and claims, and find the archive's end with few requests.
 
-pgBackRest has no command that writes an arbitrary file. So each of them is an empty stanza, in a folder of its own
-that `pgbackrest info` does not read.
+pgBackRest documents no command that writes an arbitrary file. So each of them is an empty stanza, in a folder of its
+own that `pgbackrest info` does not read.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import json
 from pathlib import Path
 from typing import NamedTuple
 
-from ha.backup.catalog import Stanza
+from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.pgbackrest import FOLDER_DIGITS, PgBackRest, repository_path, stored_segments
 from ha.backup.recovery_target import parse_point
 from ha.base.process import CommandFailed
@@ -21,6 +21,8 @@ from ha.site.marker import Marker, parse
 __all__ = ["Listing", "Repository"]
 
 SITES = "sites"
+REQUEST_S = 60.0
+"""The timeout of a listing or a test. A takeover must not wait long for a repository that does not respond."""
 
 
 class Listing(NamedTuple):
@@ -40,7 +42,7 @@ class Repository(PgBackRest):
     def listing(self) -> Listing:
         """Return all markers and claims. This takes two requests."""
         self.configure_reader()
-        names = json.loads(self._run("--output=json", "repo-ls", f"{SITES}/archive"))
+        names = json.loads(self._run("--output=json", "repo-ls", f"{SITES}/archive", timeout_s=REQUEST_S))
         return Listing(tuple(filter(None, map(parse, names))), tuple(filter(None, map(parse_claim, names))))
 
     def add(self, entry: Marker | Claim, data: Path) -> None:
@@ -55,6 +57,18 @@ class Repository(PgBackRest):
             # pgBackRest refuses a stanza that another instance is creating. Its first file already makes the entry.
             if not self.listing().has(entry):
                 raise
+
+    def test_write(self) -> None:
+        """Write an empty file that nothing reads. A standby site would not notice read-only credentials otherwise."""
+        self.configure_reader()
+        self._run("repo-put", f"{SITES}/write-test", timeout_s=REQUEST_S)
+
+    def read_wal_of(self, stanza: Stanza, span: Span, backup: Backup) -> None:
+        """Read the WAL that a backup needs to become consistent. A bucket may list objects that it cannot deliver."""
+        files = stored_segments(stanza, self._names(stanza, "--recurse"))
+        for segment in span.wal:
+            if backup.first <= segment.number <= backup.last and segment in files:
+                self._run("repo-get", files[segment].path)
 
     def can_restore(self, lineage: str, end: int) -> bool:
         """Return whether the lineage has a complete backup, and all WAL from there to the LSN `end` or beyond."""

@@ -7,10 +7,12 @@ from functools import partial
 from typing import Any
 
 from ha.backup.pgbackrest import failed
+from ha.backup.recovery_target import shown
 from ha.base import settings
 from ha.failover.instance import Instance
 from ha.site import activate, retire
 from ha.site.claim import Claim
+from ha.site.copy_files import is_consistent, last_commit, wal_end
 from ha.site.decide import Do, SiteAction
 from ha.site.follow import Follower
 from ha.site.marker import Kind, Marker
@@ -20,6 +22,8 @@ from ha.site.repository import Repository
 from ha.site.state import REPOSITORY_ERRORS, SiteState
 
 __all__ = ["Site"]
+
+NO_COPY = "this instance has no copy yet"
 
 
 class Site(SiteState):
@@ -87,22 +91,44 @@ class Site(SiteState):
             return f"the backup repository does not work: {failed(error)}"
         return None
 
-    def take_over(self) -> str | None:
-        """Write the marker that makes this standby site the active one. Return why that is not possible, or None."""
+    def take_over(self, *, without_repository: bool = False) -> str | None:
+        """Make this standby site the active one with a marker. Return why that is not possible, or None.
+
+        without_repository: keep the marker in the instances' records until the repository can be written again.
+        """
         try:
-            record = self.read_markers()
+            record = self.heard(self.peers().values()) if without_repository else self.read_markers()
             marker = record.marker
             if record.is_named and marker and marker.kind is not Kind.SWITCH:
                 return None
             if marker is None or record.role is not Role.STANDBY or not record.copy:
-                return "this instance has no copy yet"
-            if not record.is_owner:
-                self._add(record.next_claim(marker.term + 1))
-            self._add(Marker(marker.term + 1, Kind.TAKEOVER, marker.lineage, record.site))
+                return NO_COPY
+            claim = record.claim if record.is_owner else record.next_claim(marker.term + 1)
+            takeover = Marker(marker.term + 1, Kind.TAKEOVER, marker.lineage, record.site)
+            if without_repository:
+                self.update(marker=takeover, claim=claim)
+                self.step("this site takes over without the backup repository")
+                return None
+            if claim and not record.is_owner:
+                self._add(claim)
+            self._add(takeover)
             self.read_markers()
         except REPOSITORY_ERRORS as error:
             return f"the backup repository does not work: {failed(error)}"
         return None
+
+    def inspect_copy(self) -> dict[str, Any]:
+        """Return the last commit and the end of the WAL in this instance's copy, or why it could not be promoted."""
+        copy = self.instance.volume.site_copy
+        try:
+            if not self.record.copy:
+                return {"unfit": self._follower.error or NO_COPY}
+            if not is_consistent(copy):
+                return {"unfit": self._follower.error or "its copy has yet to replay the WAL of its backup"}
+            _, end = wal_end(copy)
+            return {"last_commit": shown(last_commit(copy, end)), "lsn": end}
+        except REPOSITORY_ERRORS as error:
+            return {"unfit": f"its copy cannot be read: {failed(error)}"}
 
     def _add(self, entry: Marker | Claim) -> None:
         Repository(self.instance.settings).add(entry, self.instance.volume.site_copy)

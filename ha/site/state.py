@@ -32,7 +32,9 @@ MARKERS_S = 10.0
 HURRY_S, HURRIED_S = 120.0, 0.5
 """For how long, and how often, the first instance reads the markers when a switch to its site is about to begin."""
 UNCHECKED_S = 2.0
-"""How often an agent reads the markers until it first succeeds, and how long it tries before it trusts its peers."""
+"""How often an agent reads the markers until it first succeeds, or can write its takeover's. Also how long
+it tries before it trusts its peers.
+"""
 
 
 class SiteState:
@@ -84,6 +86,7 @@ class SiteState:
         return replace(
             records[0],
             marker=newest([*stored.markers, *(one.marker for one in records)]),
+            stored=newest([*stored.markers, *(one.stored for one in records)]),
             claim=newest_claim(self._site.name, [*stored.claims, *(one.claim for one in records)]),
             installation=self.instance.installation.now.id,
         )
@@ -127,13 +130,15 @@ class SiteState:
         instance, statuses = self.instance, self._statuses()
         peers = {name: _record_of(status) for name, status in statuses.items()}
         is_vouched = any(one and one.site.get("is_checked") for one in statuses.values())
-        self.is_checked |= is_vouched and time.monotonic() - self._began > UNCHECKED_S
+        heard = self.heard(peers.values())
+        # The other site cannot have superseded a marker that it has never seen.
+        self.is_checked |= (is_vouched or heard.is_unwritten) and time.monotonic() - self._began > UNCHECKED_S
         archiving, primary = instance.backups.archiving, primary_of(statuses)
         return View(
             name=self._site.name,
             first=self._site.first,
             record=self.record,
-            heard=self.heard(peers.values()),
+            heard=heard,
             is_inert=self.is_inert,
             is_checked=self.is_checked,
             me=me,
@@ -166,7 +171,7 @@ class SiteState:
 
     def _period_s(self) -> float:
         instance = self.instance
-        if not self.is_checked:
+        if not self.is_checked or self.record.is_unwritten:
             return UNCHECKED_S
         is_awaiting = self.is_hurried and self.record.role is Role.STANDBY and not self.record.is_activating
         if is_awaiting and instance.settings.self_member.ordinal == 0:

@@ -7,7 +7,7 @@ from constructs import Construct
 
 from synth.constructs import rotation_keys, todo
 from synth.constructs.agent_pod import agent_pod
-from synth.constructs.deployment import ROLLING_UPDATE
+from synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
 from synth.constructs.headless_service import add_headless_service
 from synth.constructs.metadata import object_metadata, selector, selector_labels
 from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
@@ -116,6 +116,7 @@ def _deployment(settings: Settings) -> k8s.DeploymentSpec:
         selector=selector(NAME, settings.part_of),
         # PostgreSQL's max_connections is sized for exactly one extra pooler pod during a rollout.
         strategy=ROLLING_UPDATE,
+        progress_deadline_seconds=progress_deadline_s(settings),
         template=agent_pod(
             settings,
             NAME,

@@ -8,7 +8,7 @@ from cdk8s_plus_33 import k8s
 from constructs import Construct
 
 from synth.constructs import rotation_keys
-from synth.constructs.deployment import ROLLING_UPDATE
+from synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
 from synth.constructs.job import add_job
 from synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
 from synth.constructs.pod import SECRETS_DIR, container_resources, pod_spec
@@ -96,6 +96,7 @@ def _deployment(settings: Settings) -> k8s.DeploymentSpec:
         min_ready_seconds=MIN_READY_S,
         selector=selector(NAME, settings.part_of),
         strategy=ROLLING_UPDATE,
+        progress_deadline_seconds=progress_deadline_s(settings),
         template=k8s.PodTemplateSpec(metadata=pod_metadata(settings, NAME, settings.todo.pods), spec=pod),
     )
 

@@ -2,7 +2,15 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.sites.decisions import loss, problems_of, why_not_switch, why_not_take_over
+from cluster.sites.decisions import (
+    consequences,
+    loss,
+    problems_of,
+    recovery,
+    why_not_switch,
+    why_not_take_over,
+    why_unrelated,
+)
 from cluster.sites.site import State
 
 ACTIVE = State("active", kind="active", lineage="L", writes="L", primary="postgres-0", lsn=5 << 20)
@@ -35,7 +43,10 @@ def test_a_switch_is_checked_first(source, target, why):
         (replace(STANDBY, phase="activating"), None),
         (replace(STANDBY, problems=["instance postgres-1 has been behind the archive for 400 s"]), None),
         (replace(STANDBY, problems=DOWN), "a takeover needs all voting instances"),
-        (replace(STANDBY, last_commit="", archive_error="403"), "the archive cannot be read: 403"),
+        (replace(STANDBY, unfit=["instance postgres-1: no space"]), "a takeover needs all voting instances"),
+        (replace(STANDBY, archive_error="403"), None),
+        (replace(STANDBY, problems=["instance postgres-1: Network is unreachable"]), None),
+        (replace(STANDBY, last_commit="", archive_error="403"), "it does not say what its copies have: 403"),
         (replace(STANDBY, phase="retiring"), "the site is retiring"),
     ],
 )
@@ -49,6 +60,46 @@ def test_a_lineage_with_a_backup_must_be_the_one_that_the_standby_follows():
     assert problems_of(replace(ACTIVE, writes="M", has_backup=True)) == [
         "it writes the lineage M, but the standby site follows L"
     ]
+
+
+def test_a_standby_that_cannot_write_to_the_repository_has_a_problem():
+    assert problems_of(replace(STANDBY, archive_error="read-only")) == ["read-only"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "words"),
+    [
+        ({"archive_error": "403"}, "west makes no backups, and the other site cannot learn"),
+        ({"copies": ["K"]}, "it continues an earlier lineage"),
+        ({"kind": "takeover", "marked": "east"}, "nothing that east has written"),
+    ],
+)
+def test_a_takeover_says_what_it_means(changes, words):
+    assert words in " ".join(consequences("west", replace(STANDBY, **changes)))
+    assert words not in " ".join(consequences("west", STANDBY))
+
+
+@pytest.mark.parametrize(
+    ("kind", "former", "lineage"),
+    [
+        ("active", None, "L"),
+        ("active", replace(ACTIVE, writes="M", has_backup=True), "M"),
+        ("takeover", replace(ACTIVE, writes="M"), None),
+        ("takeover", None, None),
+    ],
+)
+def test_the_recovery_command_names_only_a_lineage_that_has_the_rows(kind, former, lineage):
+    advice = recovery(replace(STANDBY, kind=kind), former)
+    assert f"--lineage {lineage} " in advice if lineage else "--lineage" not in advice
+
+
+@pytest.mark.parametrize(
+    ("lineage", "is_same_server", "is_pair"),
+    [("L", False, True), ("M", True, False), ("", True, True), ("", False, False)],
+)
+def test_two_sites_belong_together_if_their_repositories_name_one_lineage(lineage, is_same_server, is_pair):
+    why = why_unrelated(ACTIVE, replace(STANDBY, lineage=lineage), is_same_server=is_same_server)
+    assert (why is None) is is_pair
 
 
 def test_the_loss_names_the_time_and_what_else_is_known():

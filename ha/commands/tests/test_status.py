@@ -16,6 +16,7 @@ from ha.base.tests.test_settings import GROUPS
 from ha.commands.status import Report, collect, decisions, find_problems, render, status
 from ha.net.http import Answer, Route, serve
 from ha.postgres.monitoring.status import CLOSED
+from ha.site.tests.test_decide import ACTIVE, STANDBY, THEIRS
 
 GONE: dict[str, Any] = {"error": "no answer in 2 s"}
 
@@ -53,6 +54,19 @@ def pool(name: str = "pgpool-a", down: int | None = None, **changed: Any) -> dic
 
 
 NODES = [node(0), node(1), node(2)]
+
+
+def test_a_standby_site_needs_poolers_that_respond() -> None:
+    nodes = [{"name": "postgres-0", "site": STANDBY.to_json() | {"is_idle": True}}]
+    assert find_problems(nodes, [pool(primary=None, ready=False)]) == []
+    assert find_problems(nodes, []) == ["no pooler pod was found behind the pgpool Service"]
+    assert find_problems(nodes, [{"name": "a", **GONE}]) == ["pooler a is unreachable: no answer in 2 s"]
+
+
+def test_an_active_site_warns_if_its_name_belongs_to_another_installation() -> None:
+    assert Report((node(0, site=ACTIVE.to_json()),), (), ()).warnings == []
+    [warning] = Report((node(0, site=replace(ACTIVE, installation=THEIRS).to_json()),), (), ()).warnings
+    assert "restore.purpose: replacement" in warning
 
 
 def test_the_status_of_a_healthy_cluster() -> None:

@@ -44,8 +44,7 @@ def test_all_instances_archive_the_same_last_segment(site, monkeypatch, rest):
 def test_sealing_removes_a_partial_record_and_no_whole_one(site, monkeypatch, length, is_whole):
     copy = site.instance.volume.site_copy
     write(copy, BEGIN, length, SEGMENT)
-    monkeypatch.setattr(follow, "read_control", lambda _: {"Latest checkpoint location": "0/28"})
-    monkeypatch.setattr(follow, "end_of_wal", lambda *_: (1, BEGIN))
+    monkeypatch.setattr(follow, "wal_end", lambda _: (1, BEGIN))
     follow.Follower(site)._seal(SWITCH)
     assert not partial_record(copy, BEGIN)
     assert has_record_after(copy, BEGIN) is is_whole
