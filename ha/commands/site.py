@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
+from ha.backup.installation import Installation
 from ha.backup.pgbackrest import failed
 from ha.base.settings import Settings, SettingsError
 from ha.commands.status import Report, collect, primary_among
@@ -45,7 +46,7 @@ def site(settings: Settings, action: str, to: str, *, without_repository: bool =
 
 def _describe(settings: Settings, report: Report, *, reads_archive: bool) -> dict[str, Any]:
     marker, archive = newest_marker(report.nodes), dict[str, Any]()
-    is_inert = any((node.get("installation") or {}).get("is_inert") for node in report.nodes)
+    is_inert = _is_inert(report)
     if reads_archive and not is_inert:
         try:
             marker = newest([marker, *Repository(settings).listing().markers])
@@ -77,6 +78,14 @@ def _describe(settings: Settings, report: Report, *, reads_archive: bool) -> dic
         "lag_s": max((copy["lag_s"] for copy in copies), default=0),
         **archive,
     }
+
+
+def _is_inert(report: Report) -> bool:
+    """Return whether the installation is a copy. The guess of an emptied instance does not count against its peers."""
+    known = [
+        Installation.from_json(node["installation"]) for node in report.nodes if node.get("installation")
+    ]
+    return any(one.is_inert for one in known) and not phase(report.nodes)
 
 
 def _why_not_writable(settings: Settings) -> str:

@@ -6,6 +6,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from ha.backup.catalog import newest_history, target_timeline
+from ha.backup.installation import Installation, Standing
 from ha.backup.lineage import mint
 from ha.backup.recovered_server import recovered_server
 from ha.backup.restore_from_backup import Unreachable, detach
@@ -54,11 +55,17 @@ def promote(site: SiteState) -> None:
             instance.installation.now.id,
         )
     site.step("the copy is promoted")
+    instance.installation.change(_settled)
     with instance.voter.locked():
         now = site.record
         active = now.begin(now.site, Role.ACTIVE, marker.term)
         site.save(replace(active, seal=now.seal, seals=seals, lineage=lineage))
     site.step(f"this site is active in term {marker.term}")
+
+
+def _settled(me: Installation) -> Installation:
+    """Return the identity after an activation. An operator has chosen this site, so moved volumes are no copy."""
+    return replace(me, standing=Standing.REPLACEMENT, revision=me.revision + 1) if me.is_moved else me
 
 
 def is_ancestor(peer: SiteRecord, first: SiteRecord) -> bool:

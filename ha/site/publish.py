@@ -15,9 +15,9 @@ def next_entry(
     record: SiteRecord, stored: Listing, installation: Installation, restorable: str
 ) -> Claim | Marker | None:
     """Return what to write next. restorable: this primary's lineage if it has a complete backup, or else ""."""
-    if installation.is_inert or installation.is_moved or record.role is Role.NEW:
+    if installation.is_inert or record.role is Role.NEW:
         return None
-    if claim := _claim(record, stored, installation):
+    if not installation.is_moved and (claim := _claim(record, stored, installation)):
         return claim
     if not record.is_owner:
         return None
@@ -40,4 +40,7 @@ def _claim(record: SiteRecord, stored: Listing, installation: Installation) -> C
     # If there is a marker but no claim, the name may belong to an installation of a release that writes no claims.
     is_first = claim is None and record.marker is None and record.is_active
     has_held = any((one.site, one.id) == (record.site, installation.id) for one in stored.claims)
-    return record.next_claim() if is_first or (installation.may_replace and not has_held) else None
+    if not (is_first or (installation.may_replace and not has_held)):
+        return None
+    # The name's former owner may have activated the present term, so a standby must not activate it again.
+    return record.next_claim(record.marker.term + 1 if record.marker and record.role is Role.STANDBY else 0)

@@ -60,7 +60,7 @@ def _why_not_switch(site: SiteState, to: str) -> str | None:
     archiving, me = instance.backups.archiving, instance.status()
     if not record.is_active or to == record.site:
         return f"the site {record.site} cannot switch to {to}: it is not active, or it is that site"
-    if not site.heard().is_owner or instance.installation.now.is_moved:
+    if not site.heard().is_owner:
         return not_owner(record.site)
     if record.marker != Marker(record.term, Kind.ACTIVE, archiving.lineage, record.site):
         return "the present lineage has no complete backup yet"

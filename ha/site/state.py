@@ -82,13 +82,19 @@ class SiteState:
 
     def heard(self, peers: Iterable[SiteRecord | None] = ()) -> SiteRecord:
         """Return the record with the newest marker and claim, also if the decider has not saved them yet."""
-        records, stored = [self.record, *filter(None, peers)], self._stored
+        records, stored, me = (
+            [self.record, *filter(None, peers)],
+            self._stored,
+            self.instance.installation.now,
+        )
+        # A claim without an ID holds only where the volumes were when it was made.
+        claims = [one.claim for one in records if one.claim and (one.claim.id or not me.is_moved)]
         return replace(
             records[0],
             marker=newest([*stored.markers, *(one.marker for one in records)]),
             stored=newest([*stored.markers, *(one.stored for one in records)]),
-            claim=newest_claim(self._site.name, [*stored.claims, *(one.claim for one in records)]),
-            installation=self.instance.installation.now.id,
+            claim=newest_claim(self._site.name, [*stored.claims, *claims]),
+            installation=me.id,
         )
 
     @property

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from ha.backup.installation import Installation
+from ha.backup.installation import Installation, Standing
 from ha.site.claim import Claim
 from ha.site.marker import Kind, Marker
 from ha.site.publish import next_entry
@@ -16,7 +16,8 @@ OWN, OTHER = Claim("east", 1, OURS), Claim("east", 2, THEIRS)
 FIRST = replace(ACTIVE, marker=None, claim=None)
 SECOND = replace(ACTIVE, claim=OTHER)
 ANNOUNCEMENT = Marker(0, Kind.ACTIVE, LATER, "east")
-REPLACES = {"may_replace": True}
+REPLACES = {"standing": Standing.REPLACEMENT}
+COPY = {"standing": Standing.COPY}
 
 CASES = {
     "the first site claims its name": (FIRST, [], {}, OWN),
@@ -29,10 +30,16 @@ CASES = {
     "not after a takeover": (DEPOSED, [OWN], {}, None),
     "a second east writes nothing": (SECOND, [OTHER], {}, None),
     "a replacement takes the name": (SECOND, [OTHER], REPLACES, Claim("east", 3, OURS)),
+    "a standby from the next term on": (
+        replace(STANDBY, claim=None),
+        [],
+        REPLACES,
+        Claim("west", 1, OURS, 1),
+    ),
     "but never back from its own successor": (SECOND, [OWN, OTHER], REPLACES, None),
-    "a copy claims nothing": (FIRST, [], {"is_inert": True}, None),
-    "and announces nothing": (ACTIVE, [OWN], {"is_inert": True}, None),
-    "moved volumes claim nothing": (replace(ACTIVE, claim=Claim("east")), [], {"is_moved": True}, None),
+    "a copy claims nothing": (FIRST, [], COPY, None),
+    "and announces nothing": (ACTIVE, [OWN], COPY, None),
+    "moved volumes claim nothing": (FIRST, [], {"standing": Standing.MOVED}, None),
 }
 
 

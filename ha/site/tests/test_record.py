@@ -24,7 +24,7 @@ def test_a_record_keeps_the_keys_of_earlier_releases_and_a_later_one_may_add_key
 
 def test_only_a_record_from_before_claims_owns_its_name_without_one():
     old = SiteRecord.from_json(json.loads(STORED))
-    assert old == replace(RETIRED, claim=Claim("east"), installation="")
+    assert old == replace(RETIRED, claim=Claim("east"), installation="", stored=RETIRED.marker)
     assert SiteRecord.from_json(old.to_json()).is_owner
     assert not SiteRecord.from_json(replace(RETIRED, claim=None).to_json()).is_owner
 
