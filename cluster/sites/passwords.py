@@ -34,7 +34,7 @@ def _rotation(secret: Secret | None) -> tuple[str | None, ...]:
 def _rotated(source: Site, target: Site, shell: Shell) -> dict[str, Secret]:
     """Return the source's `-current` Secrets that the target lacks or has in another state, by name."""
     ours, theirs = Pods(source.installation, shell), Pods(target.installation, shell)
-    found = {}
+    found = dict[str, Secret]()
     for role in sorted(source.secrets.keys() & target.secrets.keys()):
         name, current = f"{target.secrets[role]}-current", ours.secret(f"{source.secrets[role]}-current")
         # A role's own Secret may have such a name too.

@@ -83,7 +83,7 @@ class Agent:
         instance.actions.choose_programs()
         instance.actions.parameters.prepare()
         instance.voter.load(empty=instance.volume.empty)
-        instance.installation.load(has_data=not instance.volume.empty)
+        instance.installation.load(has_data=not instance.volume.empty or instance.volume.site_copy.exists())
         instance.backups.archiving.prepare()
         if self._site:
             self._site.load()

@@ -21,6 +21,7 @@ def site_route(site: Site, decider: Decider) -> Route:
     def handle(body: Any) -> Answer:
         if site.is_inert:
             return Answer(409, "this installation is a copy, and takes no part in the sites")
+        why: str | None
         match body:
             case {"do": "switch", "to": str(to)} if SITE.fullmatch(to):
                 why = decider.requests.ask(SiteAction(Do.RETIRE, to=to), COMMAND_S).why

@@ -65,7 +65,7 @@ class Repository(PgBackRest):
 
     def read_wal_of(self, stanza: Stanza, span: Span, backup: Backup) -> None:
         """Read the WAL that a backup needs to become consistent. A bucket may list objects that it cannot deliver."""
-        files = stored_segments(stanza, self._names(stanza, "--recurse"))
+        files = stored_segments(stanza, self.names(stanza, "--recurse"))
         for segment in span.wal:
             if backup.first <= segment.number <= backup.last and segment in files:
                 self._run("repo-get", files[segment].path)

@@ -1,5 +1,6 @@
 """What a takeover promises comes from the copy's own files."""
 
+import os
 import subprocess
 from contextlib import closing
 
@@ -9,12 +10,16 @@ from ha.postgres.wal.wal_names import parse_lsn
 from ha.site.copy_files import is_consistent, last_commit, wal_end
 from ha.tests.local_postgres import BINARIES, local_postgres
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.skipif(not BINARIES, reason="PostgreSQL is not installed")]
 
 
-def test_the_last_commit_is_read_from_the_wal_and_a_fresh_backup_is_not_consistent(
-    new_database, tmp_path, monkeypatch
-):
+def new_database(data):
+    """The fixture of this name has smaller WAL segments than the agents expect."""
+    user = "postgres" if os.getuid() == 0 else None
+    subprocess.run([BINARIES[-1], "--no-sync", "--username=postgres", data], user=user, cwd="/", check=True)
+
+
+def test_the_last_commit_is_read_from_the_wal_and_a_fresh_backup_is_not_consistent(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(BINARIES[-1].parent), prepend=":")
     with local_postgres(new_database) as server, closing(server.connect()) as session:
 
