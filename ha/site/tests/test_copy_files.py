@@ -29,6 +29,7 @@ def test_the_last_commit_is_read_from_the_wal_and_a_fresh_backup_is_not_consiste
                 return cursor.fetchone()[0]
 
         data = server.folder / "data"
+        ask("SELECT pg_create_physical_replication_slot('keeps_wal', true)")
         before = ask("CREATE TABLE t (); SELECT clock_timestamp()")
         after = ask("SELECT clock_timestamp()")
         # The newest segment gets a record, but no commit.
