@@ -28,10 +28,13 @@ READER_S = 10 * 365 * 24 * 3600
 SUBSCRIBE = f"""
 CREATE SUBSCRIPTION {SUBSCRIBER} CONNECTION %(dsn)s PUBLICATION {{name}} WITH (slot_name = %(slot)s,
     create_slot = false, copy_data = false, enabled = false, disable_on_error = true, streaming = off,
-    password_required = false);
+    password_required = false, synchronous_commit = false);
 ALTER SUBSCRIPTION {SUBSCRIBER} OWNER TO {SUBSCRIBER}
 """
-"""The apply worker changes each table as that table's owner, in a mode in which no function can change the role."""
+"""The apply worker changes each table as that table's owner, in a mode in which no function can change the role.
+
+A failover discards the copy, so its commits need not wait for standbys. The agent would change `off`, but not `false`.
+"""
 SUBSCRIPTION = f"""
 SELECT subenabled, subconninfo FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE subname = '{SUBSCRIBER}' AND datname = current_database()

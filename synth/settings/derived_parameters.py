@@ -63,6 +63,8 @@ def query_limits(settings: Settings) -> dict[str, Any]:
     }
     if postgres.lock_tables_for_standbys:
         common["locks_tables"] = True
+    if not postgres.synchronous_subscriptions:
+        common["synchronous_subscriptions"] = False
     readers = settings.readers.resources if postgres.readers else postgres.resources
     return {
         name: common | {"container_memory_mb": memory_mb(resources.memory_limit)}

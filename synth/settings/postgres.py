@@ -119,6 +119,10 @@ class Postgres:
     """Whether a standby's agent takes read locks on the primary for long queries, so that VACUUM cannot cancel them.
     `LOCK ... NOWAIT` on these tables then fails. Prefer the parameter `vacuum_truncate: off` if your version has it.
     """
+    synchronous_subscriptions: Flag = True
+    """Whether the agent changes a subscription's `synchronous_commit` from PostgreSQL's default `off` to `on`. If
+    false, subscriptions apply small transactions faster, but a failover can lose rows that they have received.
+    """
 
     def __post_init__(self) -> None:
         require(

@@ -145,6 +145,7 @@ class PostgresDict(TypedDict, total=False):
     query_memory_mb: int | None
     version: int
     lock_tables_for_standbys: bool
+    synchronous_subscriptions: bool
 
 
 class ReadersDict(TypedDict, total=False):

@@ -19,6 +19,10 @@ USUAL = {"temp_file_limit": "3072MB"}
         ("storage.size=64Ti", QueryLimits({"temp_file_limit": "2097151MB"}, True, None, 3072)),
         ("postgres.parameters.temp_file_limit=-1", QueryLimits(USUAL, False, None, 3072)),
         ("postgres.lock_tables_for_standbys=true", QueryLimits(USUAL, True, None, 3072, locks_tables=True)),
+        (
+            "postgres.synchronous_subscriptions=false",
+            QueryLimits(USUAL, True, None, 3072, synchronous_subscriptions=False),
+        ),
         ("postgres.query_memory_mb=0", QueryLimits(USUAL, True, 0, 3072)),
         ("postgres.resources.memory_limit=8Gi", QueryLimits(USUAL, True, None, 8192)),
     ],

@@ -49,6 +49,8 @@ class QueryLimits:
     """The memory limit to assume if the container has none."""
     locks_tables: bool = False
     """Whether a standby's agent locks on the primary the tables that long queries read (standby_queries.py)."""
+    synchronous_subscriptions: bool = True
+    """Whether the primary's agent makes subscriptions commit synchronously (subscriptions.py)."""
 
     @classmethod
     def parse(cls, raw: Mapping[str, Any]) -> QueryLimits:
@@ -60,6 +62,7 @@ class QueryLimits:
             None if per_process is None else int(per_process),
             int(raw.get("container_memory_mb", 0)),
             bool(raw.get("locks_tables")),
+            bool(raw.get("synchronous_subscriptions", True)),
         )
 
 
