@@ -8,7 +8,8 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.platform import assert_no_primary, primaries, primary
+from e2e.support.platform import assert_no_primary, primaries, primary, status
+from e2e.support.waiting import eventually
 
 ALONE_S = 30
 """How long the last instance is watched for a wrong promotion: much longer than the slowest normal failover."""
@@ -59,3 +60,11 @@ def test_ha_unlock_promotes_the_last_instance(
             live.heal(fault)
         live.wait_steady(DEADLINES.healthy)
         assert live.wait_healthy() == []
+    # The former primary cannot know whether its last WAL was acknowledged.
+    eventually(
+        lambda: status(kubectl, left)["warnings"],
+        lambda warnings: any(f"{old} has set aside pgdata.before" in one for one in warnings),
+        within=DEADLINES.served,
+    )
+    kubectl("exec", left, "--container=postgres", "--", "ha", "restore", "--done")
+    assert not [one for one in status(kubectl, left)["warnings"] if "set aside" in one]

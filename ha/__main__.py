@@ -96,7 +96,9 @@ def _add_backup_commands(commands: Subparsers) -> None:
         metavar="TARGET",
         help="the recovery target: latest, a time (UTC unless it has a zone), or the name of a restore point",
     )
-    what.add_argument("--done", action="store_true", help="delete the data from before the last restore")
+    what.add_argument(
+        "--done", action="store_true", help="delete the data that a restore or an agent has set aside"
+    )
     restore.add_argument(
         "--lineage", default="", help="restore from this lineage instead of the current one; see `ha backups`"
     )

@@ -195,16 +195,25 @@ def _carry_out(settings: Settings, target: dict[str, str]) -> int:
 
 
 def done(settings: Settings) -> int:
-    """Delete the pre-restore data on every instance if the restore has succeeded. Return 0 when it is deleted."""
+    """Delete the set-aside data on every instance if the cluster works without it. Return 0 when it is deleted."""
     settings.secrets.require("peer_token")
     nodes = _affected_instances(settings)
     if why := _why_unfinished(nodes):
-        return _refused(
-            f"{why}, so the data from before the restore is kept: run this again when `ha status` is healthy"
-        )
+        # No standby can stream while set-aside data takes the space for its clone.
+        nodes = [node for node in nodes if node.get("awaits_deletion")] if primary_among(nodes) else []
+        if not nodes:
+            return _refused(
+                f"{why}, so the data from before the restore is kept: run this again when `ha status` is healthy"
+            )
     instances = [settings.member(node["name"]) for node in nodes]
     if failures := _send_step(settings, instances, {"step": "done"}):
         return _refused("; ".join(failures))
+    if why:
+        names = ", ".join(one.name for one in instances)
+        return _refused(
+            f"{why}, so the set-aside data was deleted only on {names}, to make space for a clone: "
+            "run this again when `ha status` is healthy"
+        )
     print("ha restore: the data from before the restore was deleted")
     return 0
 

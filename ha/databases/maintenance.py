@@ -16,6 +16,7 @@ from ha.databases.platform_roles import PlatformRoles
 from ha.postgres import repmgr
 from ha.postgres.config.files import render_repmgr_config
 from ha.postgres.data_directory import Volume
+from ha.postgres.data_removal import OnInstance
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.replication import connect_to
 from ha.postgres.repmgr import Repmgrd
@@ -98,7 +99,7 @@ class Maintenance:
             # On a standby site, repmgrd would search for its database for ever.
             self._repmgrd.stop()
         if me.role == "standby" and me.streaming:
-            self._volume.drop_aside()
+            self._volume.drop_aside(OnInstance(me.receiving_from or me.name))
         elif me.role != "primary" or me.leads is None:
             return
         if 0 < newest(me.memory) <= self._settings.self_member.ordinal:

@@ -23,13 +23,15 @@ from ha.decider.conditions import is_data_unusable, rereads_partial_record
 from ha.decider.requests import Reply, RestoreStep, Upgrade
 from ha.decider.snapshot import NEVER_TRIED, Attempt, Exits, Snapshot
 from ha.decider.state import State
+from ha.failover.acknowledged_wal import is_other_lineage, other_copy
 from ha.failover.election import ElectionResult
 from ha.failover.instance import Instance
 from ha.failover.peers import TIMEOUT_S
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
 from ha.failover.switchover import Resize
+from ha.postgres.data_removal import NoKnownCopy
 from ha.postgres.limits.cpu_load import CALM_WITHIN_S
-from ha.postgres.monitoring.status import brief, epochs_seen
+from ha.postgres.monitoring.status import brief, epochs_seen, primary_of
 from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
 from ha.site.decide import SiteAction
@@ -140,7 +142,7 @@ class Executor:
                 log.warning("decision clone: %s", why)
                 instance.rejoin.plan(primary, RejoinMethod.CLONE)
             case do.Disown(why):
-                self._disown(why)
+                self._disown(why, now)
             case do.Verify(names):
                 for name in names:
                     instance.peers.post(now.settings.member(name), "verify", {}, TIMEOUT_S)
@@ -243,11 +245,19 @@ class Executor:
             self.exits = replace(self.exits, was_recloned=True)
         return rejoin.done(plan)
 
-    def _disown(self, why: str) -> None:
+    def _disown(self, why: str, now: Snapshot) -> None:
         instance = self._instance
         log.warning("decision clone: %s", why)
         instance.actions.stop(why, immediate=True)
         instance.rejoin.planned = None
+        primary = primary_of(now.known)
+        assert primary is not None
+        # Judge the data now: the clone that follows no longer has its vote record.
+        copy = other_copy(primary, now.me.memory, instance.volume)
+        if is_other_lineage(now.me, primary):
+            copy = NoKnownCopy(why)
+        if isinstance(copy, NoKnownCopy):
+            instance.volume.drop_data(copy, instance.actions.beat)
         instance.volume.disown()
         instance.failovers.forget()
         instance.voter.load(empty=False)

@@ -128,7 +128,7 @@ class Reclone:
 
 @dataclass(frozen=True)
 class Disown:
-    """Stop PostgreSQL, and discard data and a vote record that are from another cluster."""
+    """Stop PostgreSQL, and give up data and a vote record that are from another cluster."""
 
     why: str
 

@@ -96,7 +96,9 @@ class Campaign:
             bound = lead(self._voter.record, self._actions.facts(), epoch, forced=forced)
             if not isinstance(bound, Bound):
                 return ElectionResult(None, bound.why)
-            self._voter.persist(self._with_new_lineage(bound.record) if forced else bound.record)
+            self._voter.persist(
+                self._with_new_lineage(replace(bound.record, unlocked=epoch)) if forced else bound.record
+            )
             # This test failpoint delays the promotion only after the win is recorded. Other instances then see the win,
             # and hold back their own elections for longer than the delay lasts.
             self._failpoints.hold("hold-before-promote", self._actions.beat)

@@ -39,6 +39,7 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.monitoring.disk_activity import WriteCheck
 from ha.postgres.monitoring.status import Answers, LogOnce, NodeStatus
 from ha.postgres.server import Server
+from ha.postgres.set_aside_report import SetAsideReport
 from ha.postgres.version import installed
 from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
@@ -113,6 +114,7 @@ class Instance:
             lambda: self.declared.now.backup,
         )
         self.in_place_restore = InPlaceRestore(self.voter, self.actions, self.volume, self.peers)
+        self.set_aside = SetAsideReport(settings.me, settings.volume)
         self.back_off = ElectionBackOff()
         self.campaign = Campaign(settings, self.voter, self.actions, self.peers, self.phases)
         self.vote_handler = VoteHandler(settings, self.voter, self.actions, self.peers)
@@ -123,7 +125,7 @@ class Instance:
         """The scaling plan as of the last tick."""
         self.site_status: Callable[[], Mapping[str, Any]] = dict
         self.once = LogOnce()
-        self.rejoin = Rejoin(settings, self.voter, self.actions, self.once)
+        self.rejoin = Rejoin(settings, self.voter, self.actions, self.volume, self.once)
         self.resync = Resync(
             settings, self.voter, self.actions, self.volume, self.peers, self.ending, self.checksum_scan
         )

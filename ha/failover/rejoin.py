@@ -21,6 +21,7 @@ from ha.base.timeouts import ALONE_S, UNLED_S
 from ha.corruption.repair_sources import Clone, is_out_of_space
 from ha.corruption.scan import ChecksumScan
 from ha.corruption.verify_copy import has_checksums
+from ha.failover.acknowledged_wal import other_copy
 from ha.failover.actions import Actions
 from ha.failover.election_timing import next_step
 from ha.failover.peers import TIMEOUT_S, Peers
@@ -35,6 +36,7 @@ from ha.postgres.cloning.clone import (
 )
 from ha.postgres.cloning.rewind import rewind
 from ha.postgres.data_directory import Volume
+from ha.postgres.data_removal import NoKnownCopy, OnInstance, set_aside_data
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.monitoring.status import Answers, ConditionTimer, LogOnce, NodeStatus, is_confirmed, peers_of
 from ha.postgres.replication import connect_to
@@ -69,6 +71,8 @@ class Plan:
     history: tuple[Term, ...]
     way: RejoinMethod
     system_id: str | None = None
+    no_copy: NoKnownCopy | None = None
+    """Set if that primary may lack acknowledged writes of the local data, which is then set aside."""
 
 
 class NotEnoughSpace(RuntimeError):
@@ -128,10 +132,13 @@ def choose_rejoin_method(
 class Rejoin:
     """Follows a primary, or plans the rewind or clone that this needs. The caller holds the vote lock."""
 
-    def __init__(self, settings: Settings, voter: Voter, actions: Actions, once: LogOnce) -> None:
+    def __init__(
+        self, settings: Settings, voter: Voter, actions: Actions, volume: Volume, once: LogOnce
+    ) -> None:
         self._settings = settings
         self._voter = voter
         self._actions = actions
+        self._volume = volume
         self._once = once
         self._retries = Retries()
         self.planned: Plan | None = None
@@ -177,7 +184,9 @@ class Rejoin:
             return False
         log.info("decision follow %s, primary of epoch %s: %s", member.name, primary.leads, way.name)
         self._settings.failpoints.hold("hold-before-follow", self._actions.beat)
-        self._voter.persist(replace(bound.record, lineage=primary.memory.lineage))
+        self._voter.persist(
+            replace(bound.record, lineage=primary.memory.lineage, unlocked=primary.memory.unlocked)
+        )
         if way is RejoinMethod.STREAM:
             self._actions.sampler.remark = ""
             self._actions.upstream.connect(member, primary.leads)
@@ -205,7 +214,13 @@ class Rejoin:
         assert primary.leads is not None
         assert isinstance(primary.memory, Record)
         self._actions.stop(f"{way.name.lower()} from {primary.name}")
-        self.planned = Plan(primary.name, primary.leads, primary.memory.history, way, primary.system_id)
+        copy = other_copy(primary, self._voter.record, self._volume)
+        no_copy = copy if isinstance(copy, NoKnownCopy) else None
+        # A rewind overwrites the diverged data, and an upgrade shares the files.
+        way = RejoinMethod.CLONE if no_copy else way
+        self.planned = Plan(
+            primary.name, primary.leads, primary.memory.history, way, primary.system_id, no_copy
+        )
         self._planned_at = time.monotonic()
 
     def done(self, plan: Plan, error: Exception | None = None) -> None:
@@ -270,6 +285,8 @@ class Resync:
         self._scan = scan
         self.use_site_copy: Callable[[], bool] = lambda: False
         """Puts a standby site's copy in the place of a finished clone, and returns whether there was a suitable one."""
+        self.awaits_deletion = False
+        """Whether the last clone lacked free space while data is set aside on the volume."""
         self._ran_out = False
         self._scan_needed_at: float | None = None
         """When a clone first had to delete the old data, which then waits for a verified source."""
@@ -292,8 +309,9 @@ class Resync:
 
         if not self.use_site_copy():
             self._copy(plan, why_stop)
-        # Delete the old data directory that a clone has set aside. That can take long, so do it without the vote lock.
-        self._volume.drop_aside(self._actions.beat)
+        if not plan.no_copy:
+            # Delete the data that an earlier clone has replaced. That can take long, so do it without the vote lock.
+            self._volume.drop_aside(OnInstance(plan.primary), self._actions.beat)
         while not self._adopt(plan):
             self._actions.beat()
             if why := why_stop():
@@ -308,7 +326,7 @@ class Resync:
         except CommandFailed as error:
             self._ran_out = is_out_of_space(error)
             raise
-        self._ran_out = False
+        self._ran_out = self.awaits_deletion = False
 
     def _clone(self, plan: Plan, why_stop: Callable[[], str | None]) -> Clone:
         return Clone(
@@ -389,9 +407,21 @@ class Resync:
             old = self._volume.old_bytes(self._actions.beat)
             where = place(needed, space.free, old, cramped=self._ran_out)
             sizes = f"a clone of {plan.primary} needs {needed.data // MB} MB and {space.free // MB} MB are free here"
+            if plan.no_copy and where is not Place.BESIDE:
+                # This frees no space, but lets an operator delete the data.
+                with self._voter.locked():
+                    if why := why_not_follow(self._voter.record, plan.epoch):
+                        raise Abandoned(why)
+                    self._set_aside(plan.no_copy)
+                old, where = 0, place(needed, space.free, 0)
+            is_short = where is Place.NOWHERE or self._ran_out
+            self.awaits_deletion = is_short and bool(set_aside_data(self._volume.root))
             if where is Place.NOWHERE:
+                other = (
+                    ", or delete its set-aside data with `ha restore --done`" if self.awaits_deletion else ""
+                )
                 raise NotEnoughSpace(
-                    f"{sizes}, {(space.free + old) // MB} MB without the old data: enlarge this volume"
+                    f"{sizes}, {(space.free + old) // MB} MB without the old data: enlarge this volume{other}"
                 )
             if where is Place.BESIDE:
                 return
@@ -408,7 +438,11 @@ class Resync:
                     )
                 log.warning("decision give up the old data: %s, and other standbys have all of it", sizes)
                 self._volume.note(rewinding=True)
-            self._volume.remove_data(self._actions.beat)
+            self._volume.drop_data(OnInstance(plan.primary), self._actions.beat)
+
+    def _set_aside(self, why: NoKnownCopy) -> None:
+        self._volume.note(rewinding=True)
+        self._volume.drop_data(why, self._actions.beat)
 
     def _has_verified_source(self, plan: Plan) -> bool:
         """Return whether a source has passed a checksum scan since the old data was to be deleted. If not, request one.
@@ -458,6 +492,8 @@ class Resync:
                     self._voter.persist(release(memory, dict(words)))
             if why_not_follow(self._voter.record, plan.epoch):
                 return False
+            if plan.no_copy:
+                self._set_aside(plan.no_copy)
             adopt(self._volume)
             self._record(plan)
             return True

@@ -13,6 +13,7 @@ from ha.backup.restore_from_backup import RecoveryTarget, keep_target
 from ha.failover.actions import Actions
 from ha.failover.peers import Peers
 from ha.postgres.data_directory import Volume
+from ha.postgres.data_removal import ByOperator, NoKnownCopy, remove_data, set_aside_data
 from ha.quorum.vote_record import Voter
 
 __all__ = ["HOLD_S", "InPlaceRestore"]
@@ -57,7 +58,7 @@ class InPlaceRestore:
             if not self.holds:
                 return "PostgreSQL was not stopped for this restore, or the stop has expired"
             keep_target(self._volume, target)
-            self._volume.set_aside(self._actions.beat)
+            self._volume.give_up(NoKnownCopy("`ha restore` replaces it with a backup"), self._actions.beat)
             self._voter.load(empty=True)
             # A cached status may still show the old primary. Following it would create a vote record for the old data.
             self._peers.forget()
@@ -66,5 +67,6 @@ class InPlaceRestore:
         return None
 
     def forget(self) -> None:
-        """Delete the data from before the restore. Raises OSError."""
-        self._volume.drop_before(self._actions.beat)
+        """Delete all data that is set aside. Raises OSError."""
+        for data in set_aside_data(self._volume.root):
+            remove_data(data, ByOperator("ha restore --done"), self._actions.beat)

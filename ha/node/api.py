@@ -147,7 +147,9 @@ class Endpoints:
                 *self._instance.databases.problems,
                 *self._instance.actions.logical_slots.problems,
                 *self._instance.actions.altered.warnings(self._instance.settings.me),
+                *self._instance.set_aside.warnings,
             ),
+            **({"awaits_deletion": True} if self._instance.resync.awaits_deletion else {}),
             **({"backup": backup} if (backup := self._instance.backups.status) else {}),
         }
         return Answer(200, self._instance.status().to_json() | more)
@@ -310,9 +312,10 @@ class Endpoints:
         return Answer(200, "done") if reply.succeeded else Answer(409, reply.why)
 
     def _delete_old_data(self) -> Answer:
-        """Delete the data from before a restore. That can take long, and is no decision."""
+        """Delete the data that is set aside. That can take long, and is no decision."""
         try:
             self._instance.in_place_restore.forget()
+            self._instance.set_aside.refresh()
         except OSError as error:
             return Answer(500, f"{type(error).__name__}: {error}")
         return Answer(200, "done")

@@ -18,6 +18,7 @@ from ha.base.timeouts import TICK_S, DetectionTimes
 from ha.corruption.scan import POLL_S as SCAN_POLL_S
 from ha.databases.maintenance import Maintenance
 from ha.failover.absent_instances import AbsenceAnnotation, absent_names
+from ha.failover.acknowledged_wal import next_acknowledged
 from ha.failover.dead_walsenders import DeadWalsenders
 from ha.failover.decision_log import History
 from ha.failover.election_timing import PrimaryState
@@ -31,6 +32,7 @@ from ha.failover.unreachable_pods import UnreachablePods
 from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.net.certificate_reload import Certificate
 from ha.net.dead_clients import DeadClients
+from ha.postgres import subscriptions
 from ha.postgres.config.derived_parameters import QueryLimits
 from ha.postgres.config.settings_parameters import FollowSettings
 from ha.postgres.config.upkeep import Upkeep
@@ -157,9 +159,10 @@ class BackgroundTasks:
                 PeriodicTask("temp_files", 1.0, temp_files.run_once, after=started),
                 PeriodicTask("priority", 1.0, priorities.run_once),
             ),
-            # The first task has work only on a standby, and the second only on a primary.
+            # The first task has work only on a standby, and the others only on a primary.
             TaskThread(
                 PeriodicTask("queries", 0.25, queries.poll, after=started, pace=instance.pace),
+                PeriodicTask("subscriptions", subscriptions.POLL_S, self._keep_subscriptions, after=started),
                 *([wal_switch] if settings.backup.on else []),
             ),
             *([] if settings.self_member.is_reader else [TaskThread(reachability)]),
@@ -210,6 +213,7 @@ class BackgroundTasks:
         slots = self._chore("non_members", non_voting.sync, after=started)
         return [
             self._chore("history", self.history.save, after=self._owns_volume, again_s=30.0),
+            self._chore("acknowledged", self._note_acknowledged, after=started, again_s=30.0),
             PeriodicTask("upkeep", 1.0, upkeep.run_once, after=started),
             self._chore("parameters", follow.run_once, after=started),
             PeriodicTask("analyze", 5.0, analyze.start),
@@ -228,6 +232,7 @@ class BackgroundTasks:
             PeriodicTask("repmgr", 5.0, self.maintenance.keep_repmgr, after=owned),
             self._chore("databases", self.maintenance.keep_databases, after=owned, again_s=5.0),
             PeriodicTask("slots", 10.0, instance.actions.logical_slots.keep, after=self._started),
+            PeriodicTask("set_aside", CHORE_S, instance.set_aside.refresh, after=owned),
             PeriodicTask("checksums", SCAN_POLL_S, scan.run_once, sooner=scan.is_due, again_s=10.0),
             PeriodicTask("failovers", FETCH_EVERY_S, fetch_failovers, pace=instance.pace, calm_s=60.0),
         ]
@@ -238,6 +243,20 @@ class BackgroundTasks:
         """Return a task that runs every second after an event, and every CHORE_S seconds in a healthy cluster."""
         pace = self._instance.pace
         return PeriodicTask(name, 1.0, task, after=after, again_s=again_s, pace=pace, calm_s=CHORE_S)
+
+    def _note_acknowledged(self) -> None:
+        """Record how much of the local WAL is certainly acknowledged."""
+        instance, volume = self._instance, self._instance.volume
+        known = volume.acknowledged
+        now = next_acknowledged(instance.settings, known, instance.status(), instance.peers.all_statuses())
+        if now is not None and now != known:
+            volume.note_acknowledged(now)
+
+    def _keep_subscriptions(self) -> None:
+        """On a primary, make subscriptions commit synchronously, unless the settings turn that off."""
+        instance = self._instance
+        if instance.actions.status().role == "primary" and self._limits().synchronous_subscriptions:
+            subscriptions.make_synchronous(instance.server.poll)
 
     def _report_to_kubernetes(self) -> float:
         """Mark the pods that are unreachable and the instances that are down, and order a rollout."""

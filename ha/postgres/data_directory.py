@@ -25,6 +25,7 @@ from ha.base.process import run
 from ha.postgres.data_removal import (
     NeverAcknowledged,
     NoKnownCopy,
+    OnInstance,
     Reason,
     remove_data,
     remove_unused_tablespaces,
@@ -36,6 +37,7 @@ from ha.postgres.wal.wal_names import parse_lsn
 
 __all__ = [
     "OWN_SLOT",
+    "Acknowledged",
     "LocalData",
     "Volume",
     "VolumeBusy",
@@ -75,6 +77,19 @@ class LocalData:
     system_id: str | None = None
 
 
+@dataclass(frozen=True)
+class Acknowledged:
+    """The data's WAL is acknowledged at least up to `lsn`, in the term of `epoch` that began after the LSN `after`.
+
+    is_missing: the primary of that term was later seen with less WAL, so its volume has been rolled back.
+    """
+
+    epoch: int
+    after: int
+    lsn: int
+    is_missing: bool = False
+
+
 class VolumeBusy(RuntimeError):
     """Another process holds the lock on this volume."""
 
@@ -108,6 +123,8 @@ class Volume:
         self._record = root / "node.json"
         self._file = AtomicFile(self._record)
         self._known: VolumeRecord | None = None
+        self._acknowledged = root / "vote.acknowledged.json"
+        """Agents of every release remove `vote.*` when they give up the data."""
         self._lock: Any = None
 
     def lock(self) -> None:
@@ -143,6 +160,18 @@ class Volume:
         self._write(lambda: self._file.write(json.dumps(asdict(record))))
         self._known = record
 
+    @property
+    def acknowledged(self) -> Acknowledged | None:
+        """What `note_acknowledged` has stored, or None. A power cut may have emptied the file."""
+        try:
+            return Acknowledged(**json.loads(self._acknowledged.read_text()))
+        except (FileNotFoundError, ValueError, TypeError):
+            return None
+
+    def note_acknowledged(self, known: Acknowledged) -> None:
+        """Store how much WAL is acknowledged, without an fsync that would compete with commits. Raises OSError."""
+        put(self._acknowledged, json.dumps(asdict(known)))
+
     def disk_space(self) -> DiskSpace | None:
         """Return the free space and size, or None if unknown. If this agent holds the lock, refill the reserve file."""
         try:
@@ -175,11 +204,17 @@ class Volume:
             log.warning("the volume is full: deleted the reserve file")
             write()
 
-    def adopt_incoming(self) -> None:
-        """Rename the finished clone to PGDATA. The old data is kept in pgdata.aside until the clone streams."""
-        if self.pgdata.exists():
-            self.drop_aside()
-            self.pgdata.rename(self.aside)
+    def adopt_incoming(self, *, is_clone: bool = False) -> None:
+        """Rename the finished copy to PGDATA. Raises OSError.
+
+        is_clone: the copy has the acknowledged writes of the old data, which stays in pgdata.aside until the copy
+        streams. Any other data that is in the way is set aside.
+        """
+        if self.pgdata.exists() and any(self.pgdata.iterdir()):
+            remove_data(self.aside if is_clone else self.pgdata, NoKnownCopy("new data takes its place"))
+            if is_clone:
+                self.pgdata.rename(self.aside)
+        self._acknowledged.unlink(missing_ok=True)
         self.incoming.rename(self.pgdata)
         sync_folder(self.root)
 
@@ -189,23 +224,32 @@ class Volume:
             self.aside.rename(self.pgdata)
             sync_folder(self.root)
 
-    def drop_aside(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Remove the old data that a clone or a major upgrade has replaced."""
-        remove_folder(self.upgrade, beat)
-        if self.aside.exists():
-            discard_data(self.aside, beat, live=self.pgdata)
+    def drop_aside(self, reason: Reason, beat: Callable[[], None] = lambda: None) -> None:
+        """Remove the old data that a clone or a major upgrade has replaced. Raises OSError."""
+        self.drop_upgrade(beat)
+        remove_data(self.aside, reason, beat)
+
+    def drop_upgrade(self, beat: Callable[[], None] = lambda: None) -> None:
+        """Remove the work folder of a major upgrade, unless it has the only data. Raises OSError."""
+        if not (self.upgrade / "old").exists():
+            remove_data(self.upgrade, NeverAcknowledged("the work folder of a major upgrade"), beat)
+        elif self.pgdata.exists() or not (self.upgrade / "new").exists():
+            remove_data(self.upgrade, OnInstance("the upgraded data"), beat)
+
+    def drop_data(self, reason: Reason, beat: Callable[[], None] = lambda: None) -> None:
+        """Delete or set aside PGDATA and the data that it has replaced. The vote record stays. Raises OSError.
+
+        A deletion raises VolumeBusy unless the data is marked as unfinished, so that a part of it never starts.
+        """
+        if not isinstance(reason, NoKnownCopy) and not self.record.rewinding:
+            raise VolumeBusy("data is removed only when the volume is marked as unfinished")
+        remove_data(self.pgdata, reason, beat)
+        self.drop_aside(reason, beat)
+        self._acknowledged.unlink(missing_ok=True)
 
     def set_aside(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Move PGDATA to pgdata.before for a restore. Idempotent. Raises OSError.
-
-        pgdata.aside, the "unfinished" mark and the vote record are removed.
-        """
-        if self.pgdata.exists():
-            self.drop_before(beat)
-            self.pgdata.rename(self.before)
-        self.drop_aside(beat)
-        self.note(rewinding=False)
-        self._remove_vote()
+        """Do what `give_up` does without a known copy."""
+        self.give_up(NoKnownCopy("the repository may lack its last writes"), beat)
 
     def give_up(self, reason: Reason, beat: Callable[[], None] = lambda: None) -> None:
         """Make this an empty volume: delete or set aside the data, and remove the vote record. Raises OSError.
@@ -215,9 +259,7 @@ class Volume:
         if not isinstance(reason, NoKnownCopy):
             # After a crash, partly deleted data must neither start nor vote.
             self.disown()
-        for data in (self.pgdata, self.aside):
-            remove_data(data, reason, beat)
-        remove_folder(self.upgrade, beat)
+        self.drop_data(reason, beat)
         self.note(rewinding=False)
         self._remove_vote()
 
@@ -230,10 +272,6 @@ class Volume:
         for file in self.root.glob("vote.*"):
             file.unlink()
         sync_folder(self.root)
-
-    def drop_before(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Remove the data from before `ha restore`."""
-        discard_data(self.before, beat, live=self.pgdata)
 
     def clear_incoming(self, beat: Callable[[], None] = lambda: None) -> None:
         """Remove the remains of an unfinished clone."""

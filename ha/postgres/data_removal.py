@@ -104,7 +104,7 @@ def remove_data(data: Path, reason: Reason, beat: Callable[[], None] = lambda: N
     else:
         log.info("decision delete %s: %s", data.name, reason)
         used = _tablespaces_in_use(data.parent, without=data)
-        for space in set(tablespaces_of(data)) - used:
+        for space in {space.resolve() for space in tablespaces_of(data)} - used:
             for own in space.glob(TABLESPACE_FOLDER):
                 _remove_folder(own, beat)
         _remove_folder(data, beat)
@@ -121,14 +121,15 @@ def remove_unused_tablespaces(spaces: Path, beat: Callable[[], None] = lambda: N
     used = _tablespaces_in_use(spaces.parent)
     for home in [folder for folder in spaces.glob("*") if folder.name.isdigit()]:
         for space in home.iterdir():
-            if space not in used:
+            if space.resolve() not in used:
                 _remove_folder(space, beat)
         if not any(home.iterdir()):
             home.rmdir()
 
 
 def _tablespaces_in_use(root: Path, without: Path | None = None) -> set[Path]:
-    return {space for data in root.glob("pgdata*") if data != without for space in tablespaces_of(data)}
+    others = (data for data in root.glob("pgdata*") if data != without)
+    return {space.resolve() for data in others for space in tablespaces_of(data)}
 
 
 def _remove_folder(folder: Path, beat: Callable[[], None]) -> None:

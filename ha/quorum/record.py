@@ -132,6 +132,7 @@ class Record:
     election. closed: the highest own epoch that it gave up. leading: the highest epoch in which it was primary.
     history: which epoch wrote which part of its WAL, oldest first (rule 12). forced: the epoch in which `ha unlock`
     promoted it. lineage: this cluster's folder in the backup repository; elections ignore it, and it may be empty.
+    unlocked: the last epoch in which `ha unlock` promoted any instance; elections ignore it, too.
     """
 
     promise: Epoch = NEVER
@@ -144,6 +145,7 @@ class Record:
     forced: Epoch = NEVER
     lineage: str = ""
     sizes: Sizes = ()
+    unlocked: Epoch = NEVER
 
     def __post_init__(self) -> None:
         """Raise ValueError for a state that no sequence of elections can produce."""
@@ -187,6 +189,7 @@ class Record:
             "forced": self.forced,
             **({"lineage": self.lineage} if self.lineage else {}),
             **sizes_to_json(self.sizes),
+            **({"unlocked": self.unlocked} if self.unlocked != NEVER else {}),
         }
 
     @classmethod
@@ -207,6 +210,7 @@ class Record:
                 forced=_epoch(raw, "forced") if "forced" in raw else NEVER,
                 lineage=str(raw.get("lineage", "")),
                 sizes=sizes_from_json(raw),
+                unlocked=_epoch(raw, "unlocked") if "unlocked" in raw else NEVER,
             )
         except (KeyError, TypeError) as error:
             raise ValueError(f"not a vote record: {error}") from error

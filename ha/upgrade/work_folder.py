@@ -14,7 +14,7 @@ from ha.base.atomic_file import sync_folder
 from ha.base.process import run
 from ha.postgres.cloning.clone import STALLED_S
 from ha.postgres.config import alter_system, derived_parameters
-from ha.postgres.data_directory import Volume, remove_folder
+from ha.postgres.data_directory import Volume
 
 __all__ = ["WorkFolder"]
 
@@ -27,6 +27,7 @@ class WorkFolder:
     """`pgdata.upgrade` on one volume. Methods raise OSError. `beat` keeps the liveness probe passing."""
 
     def __init__(self, volume: Volume, beat: Callable[[], None]) -> None:
+        self._volume = volume
         self.pgdata = volume.pgdata
         self.root = volume.upgrade
         self.new, self.old = self.root / "new", self.root / "old"
@@ -39,7 +40,7 @@ class WorkFolder:
 
     def remove(self) -> None:
         """Remove the folder. Table files that PGDATA shares with it stay, because they are hard links."""
-        remove_folder(self.root, self.beat)
+        self._volume.drop_upgrade(self.beat)
 
     def copy_configuration(self) -> None:
         """Give the new data the configuration of the old data."""

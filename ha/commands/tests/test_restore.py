@@ -328,3 +328,10 @@ def test_the_default_is_the_current_lineage_and_an_older_one_gets_a_warning(
 
 def test_a_step_for_the_other_instances_of_a_single_one_succeeds(settings: Settings) -> None:
     assert _send_step(settings, [], {"step": "begin"}) == []
+
+
+def test_set_aside_data_that_blocks_the_only_clone_can_be_deleted(agents: Agents, cluster: Settings) -> None:
+    agents.nodes[2] |= {"awaits_deletion": True}
+    assert (done(cluster), agents.requests_sent) == (1, []), "there is no primary"
+    agents.lead()
+    assert (done(cluster), agents.requests_sent) == (1, [("done", "postgres-2")])

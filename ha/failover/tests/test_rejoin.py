@@ -285,6 +285,31 @@ def test_old_data_is_not_deleted_before_a_source_has_passed_a_new_scan(copying: 
     assert copying.data == "new"
 
 
+def plan_after_unlock(copying: Copying) -> Plan:
+    copying.world.remember(MINE)
+    primary = replace(LEADER, memory=replace(LEADER.memory, unlocked=Epoch(5)))
+    assert copying.instance.rejoin.follow(2, {"postgres-2": primary}, Facts(lsn=101))
+    assert copying.instance.voter.record.unlocked == 5, "as the next primary, it must report this too"
+    return copying.instance.rejoin.planned
+
+
+def test_data_that_diverged_by_ha_unlock_is_set_aside_instead_of_rewound(copying: Copying) -> None:
+    plan = plan_after_unlock(copying)
+    assert plan.way is RejoinMethod.CLONE
+    copying.instance.resync.run(plan)
+    assert copying.during == [(False, True)], "it can vote until the clone is complete"
+    assert (copying.data, copying.volume.whole, copying.volume.aside.exists()) == ("new", True, False)
+    assert (copying.volume.before / "PG_VERSION").read_text() == "old"
+
+
+def test_data_without_a_known_copy_is_not_deleted_for_space(copying: Copying) -> None:
+    copying.free_mb = 100
+    with pytest.raises(NotEnoughSpace, match="ha restore --done"):
+        copying.instance.resync.run(plan_after_unlock(copying))
+    assert (copying.volume.before / "PG_VERSION").read_text() == "old"
+    assert copying.instance.resync.awaits_deletion
+
+
 def test_a_corrupt_copy_replaces_nothing(copying: Copying, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repair_sources, "invalid_files", lambda *_: ["base/5/16384"])
     for name in ("checkpoint_for_replay", "replay_to_primary"):

@@ -8,6 +8,7 @@ import pytest
 
 from ha.backup.restore_from_backup import RecoveryTarget, Restoring
 from ha.failover.restore_in_place import HOLD_S, InPlaceRestore
+from ha.postgres.data_removal import set_aside_data
 from ha.quorum.record import Lost
 from ha.tests.stand_ins import BOUND, World
 
@@ -55,6 +56,20 @@ def test_the_second_step_may_be_repeated(in_place_restore: InPlaceRestore, world
         in_place_restore.stop()
         assert in_place_restore.begin(TARGET) is None
     assert (world.instance.volume.before / "PG_VERSION").exists()
+
+
+def test_a_second_restore_keeps_the_data_from_before_the_first(
+    in_place_restore: InPlaceRestore, world: World
+) -> None:
+    volume = world.instance.volume
+    for _ in range(2):
+        volume.pgdata.mkdir(exist_ok=True)
+        in_place_restore.stop()
+        assert in_place_restore.begin(TARGET) is None
+    assert (volume.before / "PG_VERSION").exists()
+    assert len(set_aside_data(volume.root)) == 2
+    in_place_restore.forget()
+    assert set_aside_data(volume.root) == []
 
 
 def test_postgresql_stays_down_between_the_steps_for_a_limited_time(

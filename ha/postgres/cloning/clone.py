@@ -6,7 +6,6 @@ The `beat` callbacks are the agent's heartbeat, which keeps the liveness probe p
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import tempfile
 import time
@@ -76,7 +75,7 @@ WHERE state = 'streaming' AND application_name = ANY(%s) AND flush_lsn >= %s::pg
 
 def initialise(settings: Settings, volume: Volume, beat: Callable[[], None]) -> None:
     """Run initdb in a temporary directory, and rename that to PGDATA when it is complete."""
-    shutil.rmtree(volume.incoming, ignore_errors=True)
+    volume.clear_incoming(beat)
     initdb(volume.incoming, wanted_major(settings), beat)
     point_at_config(volume.incoming, settings.run)
     mark_as_new(volume.incoming)
@@ -246,7 +245,7 @@ def adopt(volume: Volume) -> None:
     The data stays marked as unusable until the caller has recorded which primaries wrote its WAL.
     """
     volume.note(rewinding=True)
-    volume.adopt_incoming()
+    volume.adopt_incoming(is_clone=True)
 
 
 def _locations(source: psycopg2.extensions.connection) -> dict[str, int]:

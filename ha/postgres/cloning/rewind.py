@@ -106,5 +106,8 @@ def preserved_wal(volume: Volume, fork: int | None, unread_before: int = 0) -> I
         discard_copies()
         for file in kept.iterdir():
             file.replace(wal / file.name)
+            # Renaming a file onto another link to itself does nothing.
+            file.unlink(missing_ok=True)
+        kept.rmdir()
     finally:
         volume.clear_incoming()

@@ -15,12 +15,9 @@ from ha.postgres.data_directory import (
     Volume,
     VolumeBusy,
     VolumeRecord,
-    bytes_in,
-    discard_data,
     logical_slots,
-    new_tablespace_paths,
 )
-from ha.postgres.data_removal import remove_unused_tablespaces
+from ha.postgres.data_removal import OnInstance
 from ha.postgres.limits.disk_space import DiskSpace
 
 
@@ -61,10 +58,10 @@ def test_the_volume_record_is_persisted(volume: Volume, tmp_path: Path) -> None:
 def test_a_clone_replaces_the_data_and_the_old_data_is_kept_aside(volume: Volume) -> None:
     make_data(volume.pgdata, "old")
     make_data(volume.incoming, "new")
-    volume.adopt_incoming()
+    volume.adopt_incoming(is_clone=True)
     assert (volume.pgdata / "PG_VERSION").read_text() == "new"
     assert (volume.aside / "PG_VERSION").read_text() == "old"
-    volume.drop_aside()
+    volume.drop_aside(OnInstance("postgres-2"))
     assert not volume.aside.exists()
 
 
@@ -127,10 +124,10 @@ def test_data_is_complete_unless_a_rewind_is_unfinished(volume: Volume) -> None:
 def test_data_is_removed_only_after_it_is_marked_as_unfinished(volume: Volume) -> None:
     make_data(volume.pgdata, "old")
     with pytest.raises(VolumeBusy, match="marked"):
-        volume.remove_data()
+        volume.drop_data(OnInstance("postgres-2"))
     volume.note(rewinding=True)
     assert volume.inspect() == LocalData(present=True, damaged=True), "without its control file"
-    volume.remove_data()
+    volume.drop_data(OnInstance("postgres-2"))
     assert (volume.empty, volume.whole, volume.pgdata.exists()) == (True, False, False)
 
 
@@ -163,46 +160,3 @@ def test_a_stopped_servers_control_file_is_read_again_when_it_has_changed(
     assert [volume.checkpoint(), volume.checkpoint()] == [5, 5]
     control.write_bytes(b"new")
     assert volume.checkpoint() == 7
-
-
-def data_with_space(folder: Path, space: Path) -> Path:
-    """Create a data directory of 100 KB, half of it in a tablespace."""
-    (folder / "pg_tblspc").mkdir(parents=True)
-    (folder / "pg_tblspc" / "16384").symlink_to(space)
-    (space / "PG_17_1").mkdir(parents=True, exist_ok=True)
-    for at in (folder, space / "PG_17_1"):
-        (at / "table").write_bytes(b"x" * 51200)
-    return folder
-
-
-def test_a_tablespace_is_counted_and_removed_with_its_data(tmp_path: Path) -> None:
-    space = tmp_path / "fast"
-    data = data_with_space(tmp_path / "pgdata", space)
-    assert 102400 <= bytes_in(data) <= 120000
-    discard_data(data)
-    assert not data.exists()
-    assert list(space.iterdir()) == [], "the location itself belongs to the user"
-
-
-def test_a_tablespace_of_the_live_data_is_kept(tmp_path: Path) -> None:
-    space = tmp_path / "fast"
-    old, new = (data_with_space(tmp_path / name, space) for name in ("old", "new"))
-    discard_data(old, live=new)
-    assert bytes_in(new) >= 102400
-
-
-def test_each_clone_gets_new_tablespace_directories_and_unused_ones_are_removed(tmp_path: Path) -> None:
-    root = tmp_path / "spaces"
-    [(_, first)] = new_tablespace_paths(root, {"/var/fast": 16384}).items()
-    data_with_space(tmp_path / "pgdata.before", first)
-    [(_, second)] = new_tablespace_paths(root, {"/var/fast": 16384}).items()
-    assert first != second
-    second.mkdir(parents=True)
-    remove_unused_tablespaces(root)
-    assert (first.exists(), second.parent.exists()) == (True, False)
-
-
-def test_a_missing_data_directory_is_tolerated(tmp_path: Path) -> None:
-    assert bytes_in(tmp_path / "pgdata") == 0
-    discard_data(tmp_path / "pgdata")
-    remove_unused_tablespaces(tmp_path / "spaces")

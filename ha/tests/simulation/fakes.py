@@ -15,7 +15,8 @@ import psycopg2
 
 from ha.base.process import IMMEDIATE_STOP_S
 from ha.base.settings import Settings
-from ha.postgres.data_directory import LocalData
+from ha.postgres.data_directory import Acknowledged, LocalData
+from ha.postgres.data_removal import NoKnownCopy, Reason
 from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.monitoring import disk_activity, login_check, progress
 from ha.postgres.monitoring.status import NodeStatus
@@ -281,14 +282,29 @@ class Volume(Inert):
     def disown(self) -> None:
         """Mark the data as unfinished, and remove the vote record."""
         self.note(rewinding=True)
-        self._disk.vote = None
+        self._disk.vote = self._disk.acknowledged = None
 
-    def adopt_incoming(self) -> None:
+    @property
+    def acknowledged(self) -> Acknowledged | None:
+        """How much WAL is known to be acknowledged."""
+        return self._disk.acknowledged
+
+    def note_acknowledged(self, known: Acknowledged) -> None:
+        """Store how much WAL is acknowledged."""
+        self._disk.acknowledged = known
+
+    def drop_data(self, reason: Reason, _: Any) -> None:
+        """Check that only `ha unlock` makes an instance set its data aside: no volume is rolled back here."""
+        if isinstance(reason, NoKnownCopy) and not here().cluster.ledger.may_have_lost:
+            raise Violation("data set aside", f"{here().name}: {reason}")
+        self._disk.acknowledged = None
+
+    def adopt_incoming(self, *, is_clone: bool) -> None:
         """Replace the data with the clone."""
         assert self.incoming is not None
         self._disk.sync()
         replace_data(self.incoming)
-        self._disk.is_corrupt = False
+        self._disk.is_corrupt, self._disk.acknowledged = False, None
 
     def inspect(self) -> LocalData:
         """Describe the data."""

@@ -48,6 +48,7 @@ class Ledger:
     last_at: float = 0.0
     promotions: list[Branch] = field(default_factory=list)
     gaps: list[float] = field(default_factory=list)
+    may_have_lost: bool = False
     _newest: dict[int, Wal] = field(default_factory=dict)
 
     def acknowledge(self, write: Wal) -> None:
@@ -84,4 +85,4 @@ class Ledger:
 
     def allow_loss(self) -> None:
         """Forget the acknowledged writes, as an operator does who runs `ha unlock`."""
-        self.last, self._newest = None, {}
+        self.last, self._newest, self.may_have_lost = None, {}, True

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from ha.postgres.data_directory import Acknowledged
 from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import NEVER, Record
 from ha.tests.simulation.ledger import Branch, Wal
@@ -34,6 +35,7 @@ class Disk:
 
     wal: Wal | None = None
     vote: Record | None = None
+    acknowledged: Acknowledged | None = None
     replayed: int = 0
     checkpoint: int = 0
     is_rewinding: bool = False
