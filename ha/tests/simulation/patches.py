@@ -30,10 +30,10 @@ from ha.tests.simulation.network import here
 from ha.tests.simulation.scheduler import Violation
 
 INERT = """
-Accepted AlterSystem Backups Certificate Databases DerivedParameters History Hosts Maintenance MajorUpgrade Names
-Parameters Reaper RoleSecrets TrialStart WorkFolder activate begin_fresh_segment drop_unreached ensure_roles
-find_unreached for_each_pool identity_route keep_wal_level logical_slots partial_record read_table register_upstream
-registry render_config set_aside_data standby_floor
+Accepted AlterSystem Backups Certificate Databases DerivedParameters History Hosts InstallationState Maintenance
+MajorUpgrade Names Parameters Reaper RoleSecrets TrialStart WorkFolder activate begin_fresh_segment drop_unreached
+ensure_roles find_unreached for_each_pool identity_route keep_wal_level logical_slots partial_record read_table
+register_upstream registry render_config set_aside_data standby_floor
 """
 FAKES = """
 Admission BacklogReceiver ChecksumScan DeclaredSource ReceiverShutdown Server Store Volume WriteCheck WriteRate
