@@ -38,10 +38,11 @@ lint: $(PROGRAM) ## run ruff on all code, and mypy on all code except tests
 	@$(PY) -m ruff check . && $(PY) -m ruff format --check . && $(PY) -m mypy $(patsubst %,-p %,$(wildcard $(UNIT)))
 unit: $(PROGRAM) .make/node ## run the tests that need no Docker, on all cores [ARGS='-k quiet' selects tests]
 	@$(TESTS) $(ARGS)
-deep: $(PROGRAM) .make/node ## run the unit tests with the slow ones and many more examples, a deeper model check of elections, and the simulation (minutes, gigabytes) [SCHEDULES=2000]
+deep: $(PROGRAM) .make/node ## run the unit tests with the slow ones and many more examples, a deeper model check of elections, the simulation and the life-cycle test (hours, gigabytes, Docker) [SCHEDULES=2000 SEEDS=1-169 STEPS=12]
 	@$(TESTS) --hypothesis-profile deep -m "not install" $(ARGS)
 	@$(PY) -m ha.quorum.model --deep
 	@$(PY) -m ha.tests.simulation --schedules $(or $(SCHEDULES),2000)
+	@$(PY) -m e2e.lifecycle --named --seeds $(or $(SEEDS),1-169) --length $(or $(STEPS),12)
 e2e: up ## run the end-to-end tests, which inject faults into the kind cluster
 	@$(PY) -m pytest e2e
 e2e-full: up ## run the long end-to-end tests (hours) and record the results in results/ [ARGS='-k quiet' selects tests]

@@ -1,0 +1,67 @@
+"""Build the life-cycle test's image unless it exists, and run the selected sequences in a container."""
+
+import os
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+from cluster import docker
+from cluster.images import builder, packages
+from cluster.offline import base, sources
+from cluster.settings import Settings, cache_dir
+from cluster.shell import Shell, StepFailed
+from e2e.lifecycle import options
+from synth.settings.versions import MAJORS
+
+HERE = Path(__file__).parent
+ROOT = HERE.parents[1]
+PRODUCT = ("ha", "cluster", "synth", "kube_flask")
+INPUTS = ("Dockerfile", "ha/requirements.txt", "cluster/images/major", "e2e/lifecycle/Dockerfile")
+"""What the image depends on. The product's sources are mounted, so that a change of them needs no build."""
+ISOLATION = (
+    *("--network=none", "--cap-add=SYS_ADMIN", "--cap-add=NET_ADMIN", "--cap-add=SYS_PTRACE"),
+    "--security-opt=apparmor=unconfined",
+)
+"""The capabilities let the test create namespaces, mounts and a bridge inside the container."""
+
+
+def image(logs: Path) -> str:
+    """Return the image's name. Raises StepFailed."""
+    settings = replace(Settings(root=ROOT, cache=cache_dir(os.environ)), major=max(MAJORS))
+    shell = Shell(logs / "image.log", print, print)
+    name = f"kube-flask/lifecycle:{packages.key(settings, 'lifecycle', INPUTS, '')}"
+    if not docker.image_id(shell, name):
+        source = sources.choose(settings)
+        if not docker.image_id(shell, base.name(source)):
+            raise StepFailed("the base image is missing: run `make images` first")
+        postgres = f"kube-flask/postgres:{builder.tags(shell, settings, source)['postgres']}"
+        builder.build(shell, settings, source, {"postgres": postgres})
+        docker.build(shell, HERE, name, target="lifecycle", args={"POSTGRES": postgres})
+    return name
+
+
+def main() -> int:
+    parser = options.parser()
+    arguments = parser.parse_args()
+    source, logs = (arguments.source or ROOT).resolve(), arguments.logs.resolve()
+    if not options.selected(arguments):
+        parser.error("select sequences with --seeds, --named or --steps")
+    if arguments.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    if not all((source / folder).is_dir() for folder in PRODUCT):
+        parser.error(f"--source {source}: this is not a checkout of kube-flask")
+    logs.mkdir(parents=True, exist_ok=True)
+    try:
+        name = image(logs)
+    except StepFailed as failure:
+        print(f"{failure}; see {logs / 'image.log'}", file=sys.stderr)
+        return 1
+    folders = {**{folder: source / folder for folder in PRODUCT}, "e2e/lifecycle": HERE}
+    mounts = [f"--volume={path}:/sources/{folder}:ro" for folder, path in folders.items()]
+    mounts += [f"--volume={logs}:/logs", "--tmpfs=/templates"]
+    sys.stdout.flush()
+    os.execvp("docker", ["docker", "run", "--rm", *ISOLATION, *mounts, name, *sys.argv[1:]])
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,33 @@
+"""A stand-in for the pooler agents, without which no status would be healthy. It agrees with the caller's instances."""
+
+from __future__ import annotations
+
+import json
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from e2e.lifecycle.installation import AGENT_PORT, agent_status, neighbours
+from e2e.lifecycle.namespaces import GATEWAY
+
+
+class _Handler(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        instances = {name: agent_status(at) for name, at in neighbours(self.client_address[0]).items()}
+        roles = {name: status.get("role") for name, status in instances.items()}
+        status = {
+            "name": "pgpool-0",
+            "primary": next((name for name, role in roles.items() if role == "primary"), None),
+            "backends": [{"name": name, "status": "up", "role": role} for name, role in roles.items()],
+        }
+        body = json.dumps(status).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+
+def server() -> ThreadingHTTPServer:
+    """Return the listening server."""
+    return ThreadingHTTPServer((GATEWAY, AGENT_PORT), _Handler)

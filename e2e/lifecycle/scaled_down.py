@@ -1,0 +1,62 @@
+"""The container's entry point: load the product once, with smaller WAL segments and shorter pauses."""
+
+from __future__ import annotations
+
+import importlib
+import pkgutil
+import sys
+from pathlib import Path
+
+import ha
+
+SMALL_SEGMENTS = (
+    ("postgres/wal/wal_names.py", "SEGMENT_BYTES = 16 << 20", "SEGMENT_BYTES = 1 << 20"),
+    ("postgres/cloning/clone.py", '"-U", "postgres", "-k",', '"--wal-segsize=1", "-U", "postgres", "-k",'),
+    ("templates/kube-flask.conf.j2", "wal_keep_size = '256MB'", "wal_keep_size = '16MB'"),
+    ("templates/kube-flask.conf.j2", "min_wal_size = '80MB'", "min_wal_size = '5MB'"),
+)
+"""Edits of the container's copy of ha/. PostgreSQL keeps as many segments as in production, each of 1 MB."""
+SHORTER: dict[str, dict[str, object]] = {
+    "ha.backup.archiving": {"CALM_S": 0.5, "AGAIN_S": 1.0, "MAX_PAUSE_S": 2.0},
+    "ha.backup.backups": {"AGAIN_S": 3.0, "MAX_PAUSE_S": 5.0},
+    "ha.backup.catch_up": {"STALLED_WITH_ERROR_S": 3.0, "POLL_EVERY_S": 0.2},
+    "ha.backup.pgbackrest": {"COPIES": 1},
+    "ha.base.timeouts": {
+        **{"RESTORE_AGAIN_S": 2.0, "SITE_AGAIN_S": 1.0},
+        **{"DRAIN_LOAD_S": 0.0, "STANDBY_WITHIN_S": 3.0, "LEAVE_WITHIN_S": 5.0},
+    },
+    "ha.commands.backup_wait": {"POLL_S": 0.5, "PATIENCE_S": 5.0},
+    "ha.site.follow": {"LIST_S": 4.0, "STALLED_S": 3.0, "LASTING_S": 5.0, "MAX_PAUSE_S": 4.0},
+    "ha.site.state": {"MARKERS_S": 4.0, "HURRY_S": 15.0, "HURRIED_S": 1.0},
+    "cluster.sites.command": {"POLL_S": 1.0, "CHECK_S": 4.0, "WAIT_S": 30.0},
+    # These two only save CPU time and memory: host names are static, and no volume fills up.
+    "ha.net.hosts_file": {"PERIOD_S": 3600.0},
+    "ha.postgres.limits.disk_space": {"RESERVE_BYTES": (0, 0)},
+}
+
+
+def load() -> None:
+    """Import the agent and the commands, and apply SHORTER. A constant that these sources lack is skipped."""
+    for name, old, new in SMALL_SEGMENTS:
+        file = Path(ha.__path__[0], name)
+        if old not in (text := file.read_text()):
+            raise SystemExit(f"ha/{name} no longer has `{old}`: update SMALL_SEGMENTS")
+        file.write_text(text.replace(old, new))
+    commands = [f"ha.commands.{one.name}" for one in pkgutil.iter_modules([f"{ha.__path__[0]}/commands"])]
+    for name in ("ha.__main__", "ha.node.agent", *(one for one in commands if "tests" not in one), *SHORTER):
+        importlib.import_module(name)
+    modules = [vars(module) for name, module in sys.modules.items() if name.startswith(("ha.", "cluster."))]
+    for name, constants in SHORTER.items():
+        for constant, value in constants.items():
+            if (original := getattr(sys.modules[name], constant, None)) is None:
+                continue
+            # Other modules have imported the constant by its name.
+            for module in modules:
+                if module.get(constant) is original:
+                    module[constant] = value
+
+
+if __name__ == "__main__":
+    load()
+    # The runner imports the product too, so it must come after the edits.
+    sys.exit(importlib.import_module("e2e.lifecycle.runner").main())
