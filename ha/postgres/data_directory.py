@@ -11,7 +11,6 @@ import fcntl
 import functools
 import json
 import logging
-import os
 import re
 import shutil
 import struct
@@ -43,19 +42,15 @@ __all__ = [
     "VolumeBusy",
     "VolumeRecord",
     "bytes_in",
-    "discard_data",
     "logical_slots",
     "new_tablespace_home",
     "new_tablespace_paths",
     "newest_timeline",
     "read_control",
-    "remove_folder",
     "tablespaces_of",
 ]
 
 log = logging.getLogger("ha.volume")
-TABLESPACE_FOLDER = "PG_*"
-"""PostgreSQL's own folder in a tablespace's location; the location itself belongs to the user."""
 OWN_SLOT = r"node_[0-9]+_epoch_[0-9]+(_aside)?"
 """Matches the names of the agents' physical replication slots. All other slots belong to users."""
 SLOT = struct.Struct("<80xIi")
@@ -247,10 +242,6 @@ class Volume:
         self.drop_aside(reason, beat)
         self._acknowledged.unlink(missing_ok=True)
 
-    def set_aside(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Do what `give_up` does without a known copy."""
-        self.give_up(NoKnownCopy("the repository may lack its last writes"), beat)
-
     def give_up(self, reason: Reason, beat: Callable[[], None] = lambda: None) -> None:
         """Make this an empty volume: delete or set aside the data, and remove the vote record. Raises OSError.
 
@@ -281,17 +272,6 @@ class Volume:
     def old_bytes(self, beat: Callable[[], None] = lambda: None) -> int:
         """Return the total size of PGDATA and pgdata.aside in bytes."""
         return sum(bytes_in(data, beat) for data in (self.pgdata, self.aside))
-
-    def remove_data(self, beat: Callable[[], None] = lambda: None) -> None:
-        """Delete the data to free space for a clone.
-
-        Raises VolumeBusy unless the data is marked as unfinished. The mark ensures a clone after a crash in between.
-        """
-        if not self.record.rewinding:
-            raise VolumeBusy("data is removed only when the volume is marked as unfinished")
-        for data in (self.aside, self.pgdata):
-            discard_data(data, beat)
-        sync_folder(self.root)
 
     def inspect(self) -> LocalData:
         """Read the data's timeline and system identifier. Call this only while PostgreSQL is stopped."""
@@ -418,26 +398,3 @@ def new_tablespace_home(root: Path) -> Path:
     """Return an unused directory in `root` for the tablespaces of one clone."""
     taken = [int(folder.name) for folder in root.glob("*") if folder.name.isdigit()]
     return root / str(max(taken, default=0) + 1)
-
-
-def remove_folder(folder: Path, beat: Callable[[], None] = lambda: None) -> None:
-    """Remove a directory recursively if it exists, calling `beat` for each subdirectory. Raises OSError."""
-    for at, folders, names in os.walk(folder, topdown=False):
-        beat()
-        for name in names:
-            os.unlink(os.path.join(at, name))
-        for name in folders:
-            path = os.path.join(at, name)
-            (os.unlink if os.path.islink(path) else os.rmdir)(path)
-    if folder.exists():
-        folder.rmdir()
-
-
-def discard_data(data: Path, beat: Callable[[], None] = lambda: None, live: Path | None = None) -> None:
-    """Remove a data directory and its tablespaces, except those that `live` also uses. Raises OSError."""
-    used = tablespaces_of(live) if live is not None else []
-    for space in tablespaces_of(data):
-        if space not in used:
-            for own in space.glob(TABLESPACE_FOLDER):
-                remove_folder(own, beat)
-    remove_folder(data, beat)

@@ -28,7 +28,7 @@ COPY, NO_COPY = OnInstance("postgres-2"), NoKnownCopy("no copy is known")
 NOT_DATA = {
     "backup/s3_server.py": {"self._parts", "self._parts / upload"},
     "postgres/config/trial_start.py": {"folder"},
-    "postgres/data_directory.py": {"slot", "os.walk(folder, topdown=False)"},
+    "postgres/data_directory.py": {"slot"},
     "site/retire.py": {"slot"},
     "upgrade/pg_upgrade.py": {"self._work.new / OUTPUT"},
 }
