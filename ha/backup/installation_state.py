@@ -6,6 +6,7 @@ import base64
 import hashlib
 import json
 import logging
+import re
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -17,7 +18,7 @@ from ha.backup.catalog import Stanza
 from ha.backup.installation import Installation, Place, Standing, after_restore, agreed, at_start, while_moved
 from ha.backup.lineage import LINEAGE, newest
 from ha.backup.pgbackrest import PgBackRest
-from ha.backup.succession import History, installation_of
+from ha.backup.succession import History, installation_at, installation_of
 from ha.base.atomic_file import AtomicFile
 from ha.base.settings import Settings
 from ha.net.kubernetes import ACCOUNT
@@ -29,6 +30,7 @@ __all__ = ["FILE", "InstallationState", "place_of"]
 log = logging.getLogger("ha.installation")
 FILE = "installation.json"
 WATCH_S = 60.0
+UPSTREAM = re.compile(r"^primary_conninfo = 'host=(\S+)", re.MULTILINE)
 
 
 def place_of(settings: Settings, account: Path = ACCOUNT) -> Place:
@@ -89,11 +91,25 @@ class InstallationState:
         try:
             return Installation.from_json(json.loads(self._path.read_text()))
         except FileNotFoundError:
-            return None
+            return self._of_older_release()
         except (KeyError, TypeError, ValueError) as error:
             # The peers have the identity too, and a damaged file must not keep PostgreSQL down.
             log.warning("%s cannot be read, so it is written again: %r", self._path, error)
             return None
+
+    def _of_older_release(self) -> Installation | None:
+        """Return a stand-in identity if this is a standby's volume from another installation's older snapshot.
+
+        Releases without identities leave one trace of their place: the host from which a standby streams.
+        """
+        pgdata = self._settings.volume / "pgdata"
+        with suppress(OSError, ValueError):
+            if (pgdata / "standby.signal").exists():
+                hosts = UPSTREAM.findall((pgdata / "postgresql.auto.conf").read_text())
+                if hosts and (name := installation_at(hosts[-1])) != installation_of(self._settings):
+                    # This revision outranks that of the former primary, whose volume has no such trace.
+                    return Installation(place=Place(name), revision=1)
+        return None
 
     def change(self, decide: Callable[[Installation], Installation]) -> None:
         """Apply a decision, and store its result. A failed write is repeated at the next call."""

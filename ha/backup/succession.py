@@ -23,6 +23,7 @@ __all__ = [
     "History",
     "NoCurrentLineage",
     "current",
+    "installation_at",
     "installation_of",
     "left_behind",
     "newer_data_warning",
@@ -79,7 +80,12 @@ class History:
 
 def installation_of(settings: Settings) -> str:
     """Return the installation's namespace and StatefulSet, which are the same in a new Kubernetes cluster."""
-    pod, *domain = settings.members[0].host.split(".")
+    return installation_at(settings.members[0].host)
+
+
+def installation_at(host: str) -> str:
+    """Return the namespace and StatefulSet in an instance's host name."""
+    pod, *domain = host.split(".")
     return "/".join([*domain[1:2], pod.rpartition("-")[0]])
 
 

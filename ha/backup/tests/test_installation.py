@@ -20,6 +20,8 @@ from ha.backup.installation import (
 )
 from ha.backup.installation_report import installation_warnings, why_not_deletable
 from ha.backup.installation_state import FILE, InstallationState, place_of
+from ha.base.settings import Member
+from ha.postgres.conninfo import conninfo
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.server import NO_JOBS
 
@@ -172,6 +174,28 @@ def test_cloned_volumes_run_no_job_until_a_setting_says_so_and_remember_it(agent
     agent(BESIDE, restore_purpose="replacement")
     later = agent(BESIDE)
     assert (later.server_parameters(), later.active_id, warned(later)) == ({}, clone.now.id, "")
+
+
+@pytest.mark.parametrize(
+    ("host", "is_standby", "is_inert"),
+    [
+        ("postgres-0.postgres.production.svc", True, True),
+        ("postgres-0.postgres.production.svc", False, False),
+        ("", True, False),
+    ],
+)
+def test_an_older_releases_standby_shows_where_it_was_cloned_from(
+    agent, settings, host, is_standby, is_inert
+):
+    here, data = place_of(settings), settings.volume / "pgdata"
+    former_primary = agent(here).now
+    (settings.volume / FILE).unlink()
+    data.mkdir()
+    upstream = conninfo(settings, Member(host) if host else settings.members[0])
+    (data / "postgresql.auto.conf").write_text(f"primary_conninfo = '{upstream}'\n")
+    if is_standby:
+        (data / "standby.signal").touch()
+    assert agreed(former_primary, [agent(here).now]).is_inert is is_inert
 
 
 def test_postgres_starts_with_a_decision_that_only_a_peer_has_made(agent, settings):
