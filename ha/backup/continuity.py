@@ -66,13 +66,23 @@ def why_not_continued(tool: PgBackRest, stanza: Stanza, term: ArchiveTerm, wal: 
 def _is_own(last: Segment, checksum: str, term: ArchiveTerm, wal: Path) -> bool:
     """Return whether the archive's last segment, given by its SHA-1, has only WAL that is in the folder `wal` too.
 
-    A site that retires archives an incomplete segment, with zeros from the point at which the next timeline begins.
+    The next timeline may begin within that segment in two cases. A primary has failed in the middle of the segment's
+    last record, and its successor has the same file. Or a site has retired, and archived the segment with zeros from
+    that point on.
     """
     length = min(_end_of(last.timeline, term) - last.number * SEGMENT_BYTES, SEGMENT_BYTES)
-    try:
-        content = (wal / segment_at(last.number, term.before, term.timeline).name).read_bytes()
-    except FileNotFoundError:
+    same_name = _checksum(wal / last.name, SEGMENT_BYTES)
+    if length == SEGMENT_BYTES:
         # An instance that was cloned later has no such file.
-        return length == SEGMENT_BYTES
-    expected = content[:length].ljust(SEGMENT_BYTES, b"\0")
-    return hashlib.sha1(expected, usedforsecurity=False).hexdigest() == checksum
+        return same_name in (checksum, None)
+    next_timeline = wal / segment_at(last.number, term.before, term.timeline).name
+    return checksum in (same_name, _checksum(next_timeline, length))
+
+
+def _checksum(file: Path, length: int) -> str | None:
+    """Return the SHA-1 of a segment with zeros after `length` bytes, or None if there is no such file."""
+    try:
+        content = file.read_bytes()[:length]
+    except FileNotFoundError:
+        return None
+    return hashlib.sha1(content.ljust(SEGMENT_BYTES, b"\0"), usedforsecurity=False).hexdigest()

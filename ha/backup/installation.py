@@ -148,10 +148,13 @@ def at_start(
 def after_restore(me: Installation, source: Installation, *, silent_s: float, is_own: bool) -> Installation:
     """Return the identity of an installation that has restored `source`'s backup without `restore.purpose`.
 
-    silent_s: for how long the source has archived nothing. is_own: the lineage is related to the data that it replaces.
+    silent_s: for how long the source has archived nothing. is_own: the data has been this installation's before.
     """
-    if is_own or (me.revision and me.is_inert):
+    if me.standing is Standing.COPY or (me.revision and (is_own or me.is_inert)):
         return me
+    if is_own:
+        # The identity may have been lost with the volumes.
+        return me._decided(source.standing if source.id == me.id else Standing.ORIGINAL)
     is_successor = source.place.is_same(me.place) or (
         source.place.name == me.place.name and silent_s > SILENT_S
     )
@@ -161,13 +164,17 @@ def after_restore(me: Installation, source: Installation, *, silent_s: float, is
     return me._decided(source.standing if source.is_inert else Standing.REPLACEMENT, source.place.name)
 
 
-def while_moved(me: Installation, written: float, now: float) -> Installation:
-    """Return the identity of a moved installation, given the Unix time at which its source last archived."""
+def while_moved(me: Installation, written: float, silent_s: float) -> Installation:
+    """Return the identity of a moved installation.
+
+    written: the Unix time of the last WAL in the lineage that it has left. silent_s: for how long nothing that may be
+    its source has archived.
+    """
     if not me.is_moved:
         return me
     if written > me.since + CLOCKS_S:
         return me._decided(Standing.COPY)
-    return me._decided(Standing.REPLACEMENT) if now - written > SILENT_S else me
+    return me._decided(Standing.REPLACEMENT) if silent_s > SILENT_S else me
 
 
 def agreed(me: Installation, peers: Iterable[Installation], *, has_older_peer: bool = False) -> Installation:

@@ -9,16 +9,16 @@ import logging
 import re
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from ha.backup.catalog import Stanza
 from ha.backup.installation import Installation, Place, Standing, after_restore, agreed, at_start, while_moved
-from ha.backup.lineage import LINEAGE, newest
+from ha.backup.lineage import LINEAGE, began
 from ha.backup.pgbackrest import PgBackRest
-from ha.backup.succession import History, installation_at, installation_of
+from ha.backup.succession import installation_at, installation_of, silent_for
 from ha.base.atomic_file import AtomicFile
 from ha.base.settings import Settings
 from ha.net.kubernetes import ACCOUNT
@@ -44,14 +44,9 @@ def place_of(settings: Settings, account: Path = ACCOUNT) -> Place:
     return Place(installation_of(settings), uid, authority)
 
 
-def _last_write(histories: Sequence[History], lineage: str, name: str) -> float:
-    """Return the Unix time of the newest WAL in a lineage, or in a successor that the installation `name` writes."""
-    times = (
-        one.written
-        for one in histories
-        if one.lineage == lineage or (lineage in one.family and one.stanza.installation == name)
-    )
-    return max(times, default=0.0)
+def _began_before(lineage: str, at: float) -> bool:
+    start = began(lineage)
+    return start is not None and start.timestamp() < at
 
 
 def _digest(text: str) -> str:
@@ -67,6 +62,8 @@ class InstallationState:
         self._lock = threading.Lock()
         self._is_stored, self._watch_at = True, 0.0
         self.now = Installation(place=Place(installation_of(settings)))
+        self.is_deposed: Callable[[], bool] = lambda: False
+        """Returns whether another site has taken over."""
         self.is_running_jobs = False
         """Whether PostgreSQL was last started with subscriptions and pg_cron jobs enabled."""
 
@@ -143,17 +140,20 @@ class InstallationState:
 
         self.change(decide)
 
-    def restored(self, stanza: Stanza, tool: PgBackRest, *, is_in_place: bool) -> None:
-        """Decide what a restore of this stanza makes the installation. Raises CommandFailed, OSError and ValueError."""
+    def restored(self, stanza: Stanza, tool: PgBackRest, owners: Collection[str], replaced: str) -> None:
+        """Decide what a restore of this stanza makes the installation. Raises CommandFailed, OSError and ValueError.
+
+        owners: the IDs that the restored database has for its lineages. replaced: the lineage of the data that a
+        restore in place replaces, or "".
+        """
         if self._settings.restore_purpose:
             return
-        histories, name = tool.histories(), self.now.place.name
-        family = {stanza.lineage, *stanza.continues}
-        is_related = any(one.stanza.installation in ("", name) and one.family & family for one in histories)
-        # The backups of a lineage that has changed sites name the other site.
-        is_own = is_in_place and (is_related or self._settings.site is not None)
+        histories, family = tool.histories(), {stanza.lineage, *stanza.continues}
+        before = next((one.family for one in histories if one.lineage == replaced), {replaced})
+        # The sites write each other's lineages.
+        is_own = self.now.id in owners or bool(replaced and (before & family or self._settings.site))
         source = stanza.owner or Installation(place=Place(stanza.installation))
-        silent_s = time.time() - _last_write(histories, stanza.lineage, stanza.installation)
+        silent_s = silent_for(histories, family, time.time())
         self.change(lambda me: after_restore(me, source, silent_s=silent_s, is_own=is_own))
 
     def watch_source(self, tool: PgBackRest, own: str, continues: Sequence[str]) -> None:
@@ -162,7 +162,8 @@ class InstallationState:
         own, continues: this primary's lineage and the earlier ones of its data.
         """
         me = self.now
-        if not me.is_moved or time.monotonic() < self._watch_at:
+        # A deposed site must retire. It would take the other site's WAL for its source's, and a copy never retires.
+        if not me.is_moved or self.is_deposed() or time.monotonic() < self._watch_at:
             return
         self._watch_at = time.monotonic() + WATCH_S
         others = [
@@ -170,9 +171,10 @@ class InstallationState:
             for one in tool.histories()
             if one.lineage != own and not (one.stanza.owner and one.stanza.owner.id == me.id)
         ]
-        source = newest(one.lineage for one in others if one.lineage in continues and one.stanza.backups)
-        written = _last_write(others, source, me.source)
-        self.change(lambda now: while_moved(now, written, time.time()))
+        left = [one for one in others if one.lineage in continues and _began_before(one.lineage, me.since)]
+        written = max((one.written for one in left), default=0.0)
+        silent_s = silent_for(others, continues, time.time())
+        self.change(lambda now: while_moved(now, written, silent_s))
 
     @property
     def active_id(self) -> str:

@@ -59,7 +59,8 @@ USELESS = (
     "which is before backup lsn",
 )
 """The errors of PostgreSQL and pgBackRest for a backup that ends on an abandoned branch or after the target."""
-TARGET = "restore.json"
+TARGET, REPLACED = "restore.json", "restore.replaced"
+"""The files on the volume with the recovery target, and with the lineage of the data that the restore replaces."""
 OWN = f"""
 {ARCHIVE};
 ALTER TABLE kube_flask.lineages ADD COLUMN IF NOT EXISTS origin text;
@@ -70,7 +71,9 @@ INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%(lineage)s, %(origin)
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 """
 """Detaches the restored data from its source: removes the source's election history, repmgr nodes and slots."""
-KNOWN = "SELECT lineage FROM kube_flask.lineages"
+KNOWN = (
+    f"{ARCHIVE}; SELECT lineage, owner FROM kube_flask.lineages LEFT JOIN kube_flask.owners USING (lineage)"
+)
 
 
 @dataclass(frozen=True)
@@ -84,11 +87,13 @@ class RecoveryTarget:
     at: str
 
 
-def keep_target(volume: Volume, target: RecoveryTarget) -> None:
+def keep_target(volume: Volume, target: RecoveryTarget, replaced: str = "") -> None:
     """Store the recovery target that an operator chose. It survives a restart of the agent, and overrides the settings.
 
-    Raises OSError.
+    replaced: the lineage of the present data, if there is any. Raises OSError.
     """
+    if replaced:
+        (volume.root / REPLACED).write_text(replaced)
     (volume.root / TARGET).write_text(json.dumps(asdict(target)))
 
 
@@ -154,6 +159,8 @@ class Restoring:
     ) -> None:
         """`installation` is that of the agent. A scratch pod has none."""
         self._installation = installation
+        self._owners: set[str] = set()
+        """The IDs of the installations that have written the restored data."""
         self._settings = settings
         self._volume = volume
         self._beat = beat
@@ -208,10 +215,13 @@ class Restoring:
                 )
                 continue
             break
+        former = self._volume.root / REPLACED
         if self._installation:
-            self._installation.restored(stanza, self.tool, is_in_place=self._volume.before.exists())
+            replaced = former.read_text() if former.exists() else ""
+            self._installation.restored(stanza, self.tool, self._owners, replaced)
         self._volume.adopt_incoming()
         (self._volume.root / TARGET).unlink(missing_ok=True)
+        former.unlink(missing_ok=True)
 
     def _lineage(self, target: RecoveryTarget) -> str:
         """Return the lineage to restore. If the settings ask for it, log a warning if another one has newer data."""
@@ -274,7 +284,8 @@ class Restoring:
         with recovered_server(self._settings, data, recovery, self._beat, self._ending) as (folder, connect):
             with closing(connect(HOME)) as session, session.cursor() as cursor:
                 cursor.execute(KNOWN)
-                lineage = mint(datetime.now(UTC), [name for (name,) in cursor.fetchall()])
+                known = dict(cursor.fetchall())
+            lineage, self._owners = mint(datetime.now(UTC), known), set(filter(None, known.values()))
             owner = self._installation.now.id if self._installation else ""
             detach(data, connect, lineage, f"{stanza.lineage} at {wanted}", owner)
             if str(wanted) == "latest" and self._ends_early(stanza, connect):

@@ -49,7 +49,8 @@ def next_acknowledged(
     voting = [lsn for name, lsn in replayed.items() if settings.member(name).ordinal < primary.started_with]
     if len(voting) < needed or (me is not primary and me.name not in replayed):
         return known
-    lsn = min(me.lsn, sorted(voting)[-needed])
+    # The primary's status may be older than the standbys'. A record ahead of it would next look like a rollback.
+    lsn = min(me.lsn, primary.lsn, sorted(voting)[-needed])
     is_newer = lsn > (known.lsn if known and is_same_term else term.after)
     return Acknowledged(term.epoch, term.after, lsn) if is_newer else known
 

@@ -94,6 +94,7 @@ class Instance:
         self.server.exited = self._on_postgres_exit
         self.peers = peers(settings, self.watcher.observe, self.wake.set, self.pace)
         self.installation = InstallationState(settings, self.peers.all_statuses)
+        self.installation.is_deposed = lambda: self.actions.is_barred()
         self.server.overrides = self.installation.server_parameters
         self.databases.copies.owner = lambda: self.installation.active_id
         self.checksum_scan = ChecksumScan(self.volume, self.server, self._answers_queries)

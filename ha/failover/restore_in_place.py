@@ -14,6 +14,7 @@ from ha.failover.actions import Actions
 from ha.failover.peers import Peers
 from ha.postgres.data_directory import Volume
 from ha.postgres.data_removal import ByOperator, NoKnownCopy, remove_data, set_aside_data
+from ha.quorum.record import Record
 from ha.quorum.vote_record import Voter
 
 __all__ = ["HOLD_S", "InPlaceRestore"]
@@ -57,7 +58,8 @@ class InPlaceRestore:
         with self._voter.locked():
             if not self.holds:
                 return "PostgreSQL was not stopped for this restore, or the stop has expired"
-            keep_target(self._volume, target)
+            record = self._voter.record
+            keep_target(self._volume, target, record.lineage if isinstance(record, Record) else "")
             self._volume.give_up(NoKnownCopy("`ha restore` replaces it with a backup"), self._actions.beat)
             self._voter.load(empty=True)
             # A cached status may still show the old primary. Following it would create a vote record for the old data.

@@ -12,7 +12,7 @@ from ha.backup.recovered_server import recovered_server
 from ha.backup.restore_from_backup import Unreachable, detach
 from ha.backup.succession import NONE
 from ha.base.atomic_file import sync_folder
-from ha.postgres.data_removal import NeverAcknowledged, remove_data
+from ha.postgres.data_removal import NoKnownCopy, OnInstance, remove_data
 from ha.postgres.wal.timeline_files import ancestors_of, drop_unreached
 from ha.postgres.wal.wal_names import show_lsn
 from ha.quorum.record import Record
@@ -21,7 +21,7 @@ from ha.site.record import Role, SiteRecord
 from ha.site.replay import prepare_start
 from ha.site.state import SiteState
 
-__all__ = ["is_ancestor", "is_vouched_for", "promote", "use_as_clone", "use_as_first_data"]
+__all__ = ["is_ancestor", "is_vouched_for", "promote", "use_as_clone", "use_as_first_data", "why_copy_may_go"]
 
 
 def promote(site: SiteState) -> None:
@@ -97,6 +97,14 @@ def is_vouched_for(record: SiteRecord, lineage: str) -> bool:
     return record.seal in record.seals and record.lineage == lineage
 
 
+def why_copy_may_go(record: SiteRecord, first: str) -> OnInstance | NoKnownCopy:
+    """Return where the writes of an unused copy are. In a takeover, it may have been ahead of the promoted one."""
+    is_switch = bool(record.copy) and record.copy == record.lineage
+    if is_switch or record.seal in record.seals:
+        return OnInstance(first)
+    return NoKnownCopy(f"it may have replayed writes of the former site that {first} has not")
+
+
 def use_as_first_data(site: SiteState) -> bool:
     """Make the promoted copy PGDATA, and return whether there was one. Raises Unreachable and OSError."""
     instance, record, volume = site.instance, site.record, site.instance.volume
@@ -125,9 +133,10 @@ def use_as_clone(site: SiteState) -> bool:
     if not volume.site_copy.exists():
         return False
     is_fit = isinstance(memory, Record) and is_vouched_for(site.record, memory.lineage)
+    reason = why_copy_may_go(site.record, instance.settings.members[0].name)
     site.update(copy="", seal="")
     if not is_fit:
-        remove_data(volume.site_copy, NeverAcknowledged("an unused copy"), instance.heartbeat.beat)
+        remove_data(volume.site_copy, reason, instance.heartbeat.beat)
         return False
     volume.clear_incoming(instance.heartbeat.beat)
     volume.site_copy.rename(volume.incoming)

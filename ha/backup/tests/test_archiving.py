@@ -349,6 +349,16 @@ def test_a_retired_sites_incomplete_segment_does_not_stand_for_the_next_timeline
     assert [name for name in primary.tool.pushed if not name.endswith(".history")][:1] == names(first)
 
 
+@pytest.mark.parametrize("has_received_it", [True, False])
+def test_a_failover_within_the_last_record_of_an_archived_segment_keeps_the_lineage(primary, has_received_it):
+    content = b"x" * SEGMENT_BYTES
+    (primary.wal / Segment(3, 1).name).write_bytes(content if has_received_it else content[:100])
+    primary.tool.there = Stanza(LINEAGE, archive="17-1", last=Segment(3, 1))
+    primary.tool.last_checksum = hashlib.sha1(content).hexdigest()
+    opened(primary)
+    assert (primary.archiving.lineage == LINEAGE) is has_received_it
+
+
 def later_backup(timeline):
     return (Backup("x", True, 0, first=6, last=6, timeline=timeline, stop=6 * SEGMENT_BYTES + 50),)
 

@@ -2,7 +2,9 @@
 
 import base64
 import json
+import time
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -20,6 +22,7 @@ from ha.backup.installation import (
 )
 from ha.backup.installation_report import installation_warnings, why_not_deletable
 from ha.backup.installation_state import FILE, InstallationState, place_of
+from ha.backup.succession import History
 from ha.base.settings import Member
 from ha.postgres.conninfo import conninfo
 from ha.postgres.monitoring.status import NodeStatus
@@ -99,19 +102,33 @@ def test_a_restore_replaces_only_a_source_that_cannot_be_running(
     assert agreed(me, [found]) == found
 
 
+@pytest.mark.parametrize("standing", [ORIGINAL, COPY])
+def test_an_installation_that_has_lost_all_volumes_is_again_what_it_was(standing):
+    emptied = start(has_data=False, names_lineage=True)
+    assert (
+        after_restore(emptied, replace(SOURCE, standing=standing), silent_s=0, is_own=True).standing
+        is standing
+    )
+
+
+def test_a_declared_copy_stays_one_when_it_restores_its_source_again():
+    copy = start(here=BESIDE, has_data=False, purpose="copy")
+    assert after_restore(copy, SOURCE, silent_s=0, is_own=True) == copy
+
+
 @pytest.mark.parametrize("standing", Standing)
 def test_a_restore_in_place_changes_nothing(standing):
-    me = replace(SOURCE, standing=standing)
+    me = replace(SOURCE, standing=standing, revision=1)
     assert after_restore(me, start(here=BESIDE), silent_s=0, is_own=True) == me
 
 
 @pytest.mark.parametrize(
-    ("written", "now", "standing"),
-    [(90, 800, MOVED), (130, 800, MOVED), (700, 800, COPY), (90, 91 + SILENT_S, REPLACEMENT)],
+    ("written", "silent_s", "standing"),
+    [(90, 700, MOVED), (130, 700, MOVED), (700, 100, COPY), (90, 1 + SILENT_S, REPLACEMENT)],
 )
-def test_moved_volumes_watch_their_source(written, now, standing):
-    assert while_moved(start(SOURCE, REBUILT), written, now).standing is standing
-    assert while_moved(SOURCE, written, now) == SOURCE
+def test_moved_volumes_watch_their_source(written, silent_s, standing):
+    assert while_moved(start(SOURCE, REBUILT), written, silent_s).standing is standing
+    assert while_moved(SOURCE, written, silent_s) == SOURCE
 
 
 @pytest.mark.parametrize("names_lineage", [False, True])
@@ -196,6 +213,60 @@ def test_an_older_releases_standby_shows_where_it_was_cloned_from(
     if is_standby:
         (data / "standby.signal").touch()
     assert agreed(former_primary, [agent(here).now]).is_inert is is_inert
+
+
+OLD, NEXT, OWN = "20200101-000000-0000", "20200102-000000-0000", "20990101-000000-0000"
+
+
+def repository(**ages):
+    """Return a stand-in for pgBackRest. Each argument is a lineage's stanza with the age of its last WAL."""
+    histories = [History(stanza, time.time() - age) for stanza, age in ages.values()]
+    return SimpleNamespace(histories=lambda: histories)
+
+
+def lineage(name, continues=(), owner=SOURCE):
+    return Stanza(name, installation=owner.place.name, continues=continues, owner=owner)
+
+
+SILENT = lineage(OLD), 2 * SILENT_S
+
+
+@pytest.mark.parametrize(
+    ("there", "is_deposed", "standing"),
+    [
+        ({"old": SILENT}, False, REPLACEMENT),
+        (
+            {"old": SILENT, "copy": (lineage(NEXT, (OLD,), replace(SOURCE, standing=COPY)), 0)},
+            False,
+            REPLACEMENT,
+        ),
+        ({"old": SILENT, "without a backup": (Stanza(NEXT), 0)}, False, MOVED),
+        ({"old": SILENT, "renamed": (lineage(NEXT, (OLD,), start(here=BESIDE)), 0)}, False, MOVED),
+        ({"unreadable": (Stanza(OLD, why="403"), 2 * SILENT_S)}, False, MOVED),
+        ({}, False, MOVED),
+        ({"old": (lineage(OLD), -100)}, False, COPY),
+        ({"the other site": (lineage(OLD), -100)}, True, MOVED),
+    ],
+)
+def test_only_evidence_ends_a_move(agent, there, is_deposed, standing):
+    agent(HERE)
+    moved = agent(REBUILT)
+    moved.is_deposed = lambda: is_deposed
+    moved.watch_source(repository(**there), OWN, [OLD])
+    assert moved.now.standing is standing
+
+
+@pytest.mark.parametrize(
+    ("has_written_it", "replaced", "is_inert"),
+    [(True, "", False), (False, OLD, False), (False, NEXT, False), (False, OWN, True), (False, "", True)],
+)
+def test_a_restore_of_another_installations_backup_is_own_only_for_related_data(
+    agent, has_written_it, replaced, is_inert
+):
+    me, theirs = agent(BESIDE), lineage(OLD)
+    tool = repository(old=(theirs, 0), next=(lineage(NEXT, (OLD,)), 0), own=(lineage(OWN, owner=me.now), 0))
+    me.restored(theirs, tool, [me.now.id] * has_written_it, replaced)
+    assert me.now.is_inert is is_inert
 
 
 def test_postgres_starts_with_a_decision_that_only_a_peer_has_made(agent, settings):

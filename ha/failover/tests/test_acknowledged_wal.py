@@ -77,6 +77,13 @@ def test_what_counts_as_acknowledged(settings, me, others, lsn) -> None:
     )
 
 
+def test_a_primarys_outdated_status_is_no_rollback(settings) -> None:
+    known, others = KNOWN, {"postgres-2": PRIMARY}
+    for _ in range(2):
+        known = next_acknowledged(settings, known, standby(1, PRIMARY.lsn + 100), others)
+    assert known == replace(KNOWN, lsn=PRIMARY.lsn)
+
+
 def test_a_rolled_back_primary_is_remembered_after_it_has_caught_up(settings) -> None:
     me = standby(1, 200, streaming=False)
     known = next_acknowledged(settings, KNOWN, me, {"postgres-2": replace(PRIMARY, lsn=150)})

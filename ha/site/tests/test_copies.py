@@ -3,8 +3,9 @@
 import pytest
 
 from ha.backup.catalog import Span
+from ha.postgres.data_removal import NoKnownCopy
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
-from ha.site.activate import is_vouched_for
+from ha.site.activate import is_vouched_for, why_copy_may_go
 from ha.site.follow import Progress, has_all, has_gap
 from ha.site.marker import Kind, Marker
 from ha.site.record import SiteRecord
@@ -44,3 +45,12 @@ def test_only_a_backup_beyond_a_gap_replaces_the_copy(first, expected):
 )
 def test_only_a_copy_that_was_sealed_before_the_promotion_replaces_a_clone(seal, lineage, expected):
     assert is_vouched_for(SiteRecord(seal=seal, seals=("1-00", "1-aa"), lineage="first"), lineage) is expected
+
+
+@pytest.mark.parametrize(
+    ("seal", "copy", "is_kept"),
+    [("1-aa", "former", False), ("1-cc", "first", False), ("1-cc", "former", True), ("", "", True)],
+)
+def test_a_copy_that_a_takeover_has_passed_over_is_set_aside(seal, copy, is_kept):
+    record = SiteRecord(copy=copy, seal=seal, seals=("1-00", "1-aa"), lineage="first")
+    assert isinstance(why_copy_may_go(record, "postgres-0"), NoKnownCopy) is is_kept
