@@ -7,6 +7,7 @@ a second time, with other content. Each function returns the reason for a new li
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterable
 from pathlib import Path
 
 from ha.backup.archive_position import ArchiveTerm, segment_at
@@ -15,19 +16,25 @@ from ha.backup.installation import Installation, Standing
 from ha.backup.pgbackrest import PgBackRest
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, ancestors, history_name
 
-__all__ = ["why_not_continued", "why_not_owned", "why_past_the_end"]
+__all__ = ["why_not_continued", "why_not_owned", "why_past_the_end", "why_superseded"]
 
 
 def why_not_owned(me: Installation, owner: str | None, stanza: Stanza, *, has_site: bool) -> str | None:
     """Return why the lineage belongs to another installation. owner: the ID that the database has for it, if any."""
     if owner == me.id:
         return None
-    if me.standing is not Standing.ORIGINAL:
+    if me.standing is not Standing.ORIGINAL and (owner or me.source or me.is_inert):
         return f"it belongs to {me.source or 'the source of this data'}"
     # Older releases record no owner. After a switch, a lineage's backups name the other site.
     if not has_site and stanza.installation not in ("", me.place.name):
         return f"its backups are those of {stanza.installation}"
     return None
+
+
+def why_superseded(me: Installation, lineage: str, stanzas: Iterable[Stanza]) -> str | None:
+    """Return why the installation has already gone on from this lineage. A standby site follows the later one."""
+    later = [one for one in stanzas if lineage in one.continues and one.owner and one.owner.id == me.id]
+    return f"this installation has since written {later[-1].lineage}" if later else None
 
 
 def _end_of(timeline: int, term: ArchiveTerm) -> int:

@@ -27,8 +27,8 @@ def installation_warnings(nodes: Iterable[AgentStatus]) -> list[str]:
     source = me.source or "another installation"
     if me.standing is Standing.MOVED:
         return [
-            f"the volumes come from {source} in another Kubernetes cluster, so backups go to a new lineage. A standby "
-            f"site follows it once the old one has had no WAL for {SILENT_S // 60} minutes. {DECIDE}"
+            f"the volumes come from {source} in another Kubernetes cluster, which may still run. Backups, if enabled, "
+            f"go to a new lineage, and a standby site follows that after {SILENT_S // 60} minutes. {DECIDE}"
         ]
     jobs = "" if runs_jobs else ", and runs no subscription or pg_cron job"
     if me.standing is Standing.UNDECIDED:
@@ -40,7 +40,7 @@ def installation_warnings(nodes: Iterable[AgentStatus]) -> list[str]:
         return [
             f"this is a copy of {source}: it runs no subscription or pg_cron job without restore.run_jobs"
         ]
-    if runs_jobs and not reported["may_run_jobs"]:
+    if me.is_inert and not reported["asks_for_jobs"]:
         return [
             f"this is a copy of {source}: delete its PostgreSQL pods to stop its subscriptions and pg_cron jobs"
         ]

@@ -18,7 +18,7 @@ from ha.backup.catalog import Stanza
 from ha.backup.installation import Installation, Place, Standing, after_restore, agreed, at_start, while_moved
 from ha.backup.lineage import LINEAGE, began
 from ha.backup.pgbackrest import PgBackRest
-from ha.backup.succession import installation_at, installation_of, silent_for
+from ha.backup.succession import History, installation_at, installation_of, silent_for
 from ha.base.atomic_file import AtomicFile
 from ha.base.settings import Settings
 from ha.net.kubernetes import ACCOUNT
@@ -140,20 +140,27 @@ class InstallationState:
 
         self.change(decide)
 
-    def restored(self, stanza: Stanza, tool: PgBackRest, owners: Collection[str], replaced: str) -> None:
-        """Decide what a restore of this stanza makes the installation. Raises CommandFailed, OSError and ValueError.
+    def restored(
+        self,
+        stanza: Stanza,
+        histories: Sequence[History],
+        read_at: float,
+        owners: Collection[str],
+        replaced: str,
+    ) -> None:
+        """Decide what a restore of this stanza makes the installation.
 
-        owners: the IDs that the restored database has for its lineages. replaced: the lineage of the data that a
-        restore in place replaces, or "".
+        histories: all lineages, as of the Unix time `read_at`. owners: the IDs that the restored database has for its
+        lineages. replaced: the lineage of the data that a restore in place replaces, or "".
         """
         if self._settings.restore_purpose:
             return
-        histories, family = tool.histories(), {stanza.lineage, *stanza.continues}
+        family = {stanza.lineage, *stanza.continues}
         before = next((one.family for one in histories if one.lineage == replaced), {replaced})
         # The sites write each other's lineages.
         is_own = self.now.id in owners or bool(replaced and (before & family or self._settings.site))
         source = stanza.owner or Installation(place=Place(stanza.installation))
-        silent_s = silent_for(histories, family, time.time())
+        silent_s = silent_for(histories, family, read_at)
         self.change(lambda me: after_restore(me, source, silent_s=silent_s, is_own=is_own))
 
     def watch_source(self, tool: PgBackRest, own: str, continues: Sequence[str]) -> None:
@@ -184,7 +191,7 @@ class InstallationState:
     @property
     def may_run_jobs(self) -> bool:
         """Whether subscriptions, pg_cron jobs and a migration may reach other systems."""
-        return not self.now.is_inert or self._settings.restore_run_jobs
+        return (not self.now.is_inert or self._settings.restore_run_jobs) and not self.is_deposed()
 
     def server_parameters(self) -> dict[str, str]:
         """Return the parameters with which PostgreSQL must start now. They override all others."""
@@ -194,5 +201,5 @@ class InstallationState:
 
     def status(self) -> dict[str, object]:
         """Return the part of GET /status that the peers and `ha status` read; empty until `load`."""
-        jobs = {"runs_jobs": self.is_running_jobs, "may_run_jobs": self.may_run_jobs}
+        jobs = {"runs_jobs": self.is_running_jobs, "asks_for_jobs": self._settings.restore_run_jobs}
         return self.now.to_json() | jobs if self.now.id else {}

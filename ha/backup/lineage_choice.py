@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ha.backup.archive_position import ArchiveTerm
 from ha.backup.catalog import Stanza, is_of_other_data, sound
-from ha.backup.continuity import why_not_continued, why_not_owned
+from ha.backup.continuity import why_not_continued, why_not_owned, why_superseded
 from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import mint, newest
 from ha.backup.pgbackrest import PgBackRest
@@ -62,19 +62,26 @@ class LineageChoice:
         if not (lineage := newest(known)):
             return self._begin(term, known, "")
         owner, doubt = rows.get(lineage, (None, None))
-        stanza = self._read(lineage, term)
+        self._tool.configure(lineage)
+        stanzas = self._tool.stanzas()
+        stanza = next((one for one in stanzas if one.lineage == lineage), Stanza(lineage))
+        stanza = sound(stanza, term.before, term.timeline)
         if is_of_other_data(stanza, system_id):
             return self._begin(term, known, "")
         if why := why_not_owned(me, owner, stanza, has_site=self._settings.site is not None):
             # Without a stanza there is nothing to warn of: `ha unlock` names a lineage in the vote record only.
             return self._begin(term, known, why if stanza.archive else "")
         wal = self._settings.volume / "pgdata" / "pg_wal"
-        if why := conflict or why_not_continued(self._tool, stanza, term, wal):
+        if (
+            why := conflict
+            or why_superseded(me, lineage, stanzas)
+            or why_not_continued(self._tool, stanza, term, wal)
+        ):
             return self._begin(term, known, why)
         if owner != me.id:
             self._record_in_database(lineage, "")
         self._record_in_vote(lineage, term)
-        return Chosen(self._created(stanza, term), tuple(one for one in known if one != lineage), doubt or "")
+        return Chosen(self._created(stanza), tuple(one for one in known if one != lineage), doubt or "")
 
     def _begin(self, term: ArchiveTerm, known: list[str], doubt: str) -> Chosen:
         """Begin a lineage that continues the known ones."""
@@ -83,19 +90,15 @@ class LineageChoice:
         self._record_in_vote(lineage, term)
         if doubt:
             log.warning("decision new lineage %s, instead of %s: %s", lineage, newest(known), doubt)
-        return Chosen(self._created(Stanza(lineage), term), tuple(known), doubt)
+        return Chosen(self._created(Stanza(lineage)), tuple(known), doubt)
 
-    def _read(self, lineage: str, term: ArchiveTerm) -> Stanza:
-        self._tool.configure(lineage)
-        return sound(self._tool.stanza(lineage), term.before, term.timeline)
-
-    def _created(self, stanza: Stanza, term: ArchiveTerm) -> Stanza:
+    def _created(self, stanza: Stanza) -> Stanza:
         """Run stanza-create only if needed, because each pgBackRest call takes CPU from clients after a failover."""
         if stanza.archive and not stanza.why:
             return stanza
         self._tool.configure(stanza.lineage)
         self._tool.create(stanza.lineage)
-        created = self._read(stanza.lineage, term)
+        created = self._tool.stanza(stanza.lineage)
         if created.why or created.last or created.backups:
             # The first read has failed only temporarily, and nothing in the stanza was checked.
             raise OSError(created.why or stanza.why or f"{stanza.lineage} has changed while it was read")
@@ -104,9 +107,12 @@ class LineageChoice:
     def _record_in_database(self, lineage: str, doubt: str) -> None:
         """Record the lineage and its owner.
 
-        The commit waits for the standbys. So a deposed primary that finds its successor's WAL begins no lineage.
+        With a doubt, the commit waits for the standbys, as archiving would, or until PostgreSQL stops. So a deposed
+        primary that has found its successor's WAL begins no lineage.
         """
         with closing(self._server.connect("repmgr")) as session, session.cursor() as cursor:
+            if doubt:
+                cursor.execute("SET synchronous_commit = on")
             cursor.execute(
                 OWN_LINEAGE, {"lineage": lineage, "owner": self._installation.now.id, "doubt": doubt}
             )

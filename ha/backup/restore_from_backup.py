@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import logging
 import threading
+import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import asdict, dataclass
@@ -203,6 +204,8 @@ class Restoring:
             raise Unreachable(chosen)
         chosen = intact_first(chosen, spans)
         timeline = tool.timeline(stanza)
+        # Read this first, so that a failed request does not waste a restore of hours.
+        histories, read_at = tool.histories() if self._installation else [], time.time()
         for number, backup in enumerate(chosen, 1):
             try:
                 self._copy(stanza, backup)
@@ -218,7 +221,7 @@ class Restoring:
         former = self._volume.root / REPLACED
         if self._installation:
             replaced = former.read_text() if former.exists() else ""
-            self._installation.restored(stanza, self.tool, self._owners, replaced)
+            self._installation.restored(stanza, histories, read_at, self._owners, replaced)
         self._volume.adopt_incoming()
         (self._volume.root / TARGET).unlink(missing_ok=True)
         former.unlink(missing_ok=True)

@@ -199,8 +199,9 @@ def done(settings: Settings) -> int:
     settings.secrets.require("peer_token")
     nodes = _affected_instances(settings)
     if why := _why_unfinished(nodes):
-        # No standby can stream while set-aside data takes the space for its clone.
-        nodes = [node for node in nodes if node.get("awaits_deletion")] if primary_among(nodes) else []
+        # No standby can stream while set-aside data takes the space for its clone, or for a standby site's copy.
+        has_source = primary_among(nodes) or phase(nodes) == "standby"
+        nodes = [node for node in nodes if node.get("awaits_deletion")] if has_source else []
         if not nodes:
             return _refused(
                 f"{why}, so the data from before the restore is kept: run this again when `ha status` is healthy"

@@ -107,6 +107,10 @@ class Maintenance:
             self._repmgrd.stop()
             return
         if not repmgr.is_registered(self._server, self._settings, me):
+            if foreign := repmgr.foreign_nodes(self._server, self._settings):
+                if me.role != "primary":
+                    return
+                repmgr.forget_nodes(self._server, foreign)
             repmgr.register(self._settings, me)
         self._repmgrd.follow(user, lambda: repmgr.registered_users(self._server.poll))
         if not self._ending.is_set():

@@ -22,6 +22,8 @@ __all__ = [
     "USER",
     "Repmgrd",
     "configured_user",
+    "foreign_nodes",
+    "forget_nodes",
     "is_registered",
     "promote",
     "register",
@@ -43,6 +45,7 @@ RESTART_EVERY_S = 3.0
 REPMGRD_NICE = BELOW_AGENT + BELOW_SERVER
 """repmgrd notices each failover and then starts `ha validate`, which must not take CPU time from the promotion."""
 USER = " user=([^ ]+)"
+HOST = "host=([^ ]+)"
 
 
 def _repmgr(settings: Settings, *words: str, config: str = "repmgr.conf", **env: str) -> str:
@@ -128,6 +131,26 @@ def unregister(session: psycopg2.extensions.connection, primary: Member, gone: S
             " WHERE upstream_node_id = ANY (%(gone)s); DELETE FROM repmgr.nodes WHERE node_id = ANY (%(gone)s)",
             {"primary": primary.node_id, "gone": [member.node_id for member in gone]},
         )
+
+
+def foreign_nodes(server: Server, settings: Settings) -> list[int]:
+    """Return the nodes in the local repmgr.nodes that are another installation's, as on cloned volumes.
+
+    repmgr would log in there, and register this instance with that installation's primary. Raises psycopg2.Error.
+    """
+    own = {member.host for member in settings.possible}
+    rows = server.poll(f"SELECT node_id, substring(conninfo FROM '{HOST}') FROM repmgr.nodes")
+    return [node for node, host in rows if host not in own]
+
+
+def forget_nodes(server: Server, nodes: list[int]) -> None:
+    """On the primary, delete these nodes from repmgr.nodes. Raises psycopg2.Error."""
+    server.query(
+        "UPDATE repmgr.nodes SET upstream_node_id = NULL WHERE upstream_node_id = ANY (%s);"
+        " DELETE FROM repmgr.nodes WHERE node_id = ANY (%s)",
+        (nodes, nodes),
+        dbname="repmgr",
+    )
 
 
 def is_registered(server: Server, settings: Settings, status: NodeStatus) -> bool:

@@ -16,7 +16,14 @@ from ha.base.atomic_file import sync_folder
 from ha.base.process import CommandFailed, back_off_s
 from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.data_directory import read_control
-from ha.postgres.data_removal import InRepository, NeverAcknowledged, NoKnownCopy, Reason, remove_data
+from ha.postgres.data_removal import (
+    InRepository,
+    NeverAcknowledged,
+    NoKnownCopy,
+    Reason,
+    remove_data,
+    set_aside_data,
+)
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.version import why_unsupported
 from ha.postgres.wal.wal_end import end_at, partial_record
@@ -327,10 +334,7 @@ class Follower:
             if has_old and keeps_old:
                 raise Unreachable(f"this volume has no space for {backup.label} beside the present copy")
             self._discard_copy()
-        if (space := volume.disk_space()) and backup.size > space.free:
-            raise Unreachable(
-                f"the backup needs {backup.size // MB} MB, and this volume has {space.free // MB} MB"
-            )
+        self._require_space(backup.size)
         log.warning("decision site: restore a copy of %s: %s", lineage, cause or "there is none yet")
         self._stop_replay()
         self._say(f"restoring {backup.label} of {lineage}")
@@ -342,6 +346,18 @@ class Follower:
         self._site.update(copy=lineage)
         self.progress, self._exits, self._why_replace = Progress(current_at=self.progress.current_at), 0, ""
         self._failing_since = self._stuck_at = None
+
+    def _require_space(self, size: int) -> None:
+        volume, resync = self._instance.volume, self._instance.resync
+        space = volume.disk_space()
+        resync.awaits_deletion = False
+        if space and size > space.free:
+            resync.awaits_deletion = bool(set_aside_data(volume.root))
+            advice = ": enlarge it, or delete its set-aside data with `ha restore --done`"
+            raise Unreachable(
+                f"the backup needs {size // MB} MB, and this volume has {space.free // MB} MB"
+                + advice * resync.awaits_deletion
+            )
 
     def _discard_copy(self) -> None:
         reason = self._why_discard()

@@ -73,7 +73,9 @@ def names_another(site: str) -> str:
 def warnings(nodes: Sequence[AgentStatus]) -> list[str]:
     """Return what keeps an active site from being the one that the standby site follows."""
     records = [record for record in _records(nodes) if record.is_active]
-    if any(record.marker for record in records) and not any(record.is_owner for record in records):
+    if any(record.marker or record.claim for record in records) and not any(
+        record.is_owner for record in records
+    ):
         return [not_owner(records[0].site)]
     if records and all(record.is_unwritten for record in records):
         return [

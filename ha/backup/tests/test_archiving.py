@@ -34,6 +34,7 @@ class Noted(PgBackRest):
     made: list[str]
     pushed: list[str]
     there: Stanza
+    others: tuple[Stanza, ...] = ()
     is_away = False
     last_checksum = ZEROS
     history: tuple[int, tuple[Ancestor, ...]] | None = None
@@ -44,8 +45,8 @@ class Noted(PgBackRest):
     def create(self, lineage: str) -> None:
         self.made.append(lineage)
 
-    def stanza(self, lineage: str) -> Stanza:
-        return self.there if lineage == self.there.lineage else Stanza(lineage)
+    def stanzas(self) -> list[Stanza]:
+        return [self.there, *self.others]
 
     def names(self, stanza, *options, within=""):
         return {f"{self.history[0]:08X}.history": {}} if self.history else {}
@@ -399,6 +400,7 @@ def test_an_archive_that_this_data_does_not_continue_is_left_alone(primary, arch
         (Standing.ORIGINAL, None, "production/postgres", False),
         (Standing.REPLACEMENT, "ours", "production/postgres", True),
         (Standing.COPY, "ours", "", True),
+        (Standing.REPLACEMENT, None, "kube-flask/postgres", True),
         *((standing, "theirs", "", False) for standing in Standing if standing is not Standing.ORIGINAL),
         (Standing.UNDECIDED, None, "", False),
     ],
@@ -410,6 +412,13 @@ def test_only_its_owner_writes_a_lineage(primary, standing, owner, backed_up_by,
     assert (primary.archiving.lineage == LINEAGE) is is_continued
     assert primary.known[primary.archiving.lineage][0] == "ours"
     assert is_continued or primary.known[LINEAGE][0] == owner
+
+
+@pytest.mark.parametrize(("owner", "is_continued"), [("ours", False), ("a copy", True)])
+def test_a_rollback_does_not_resume_a_lineage_that_the_installation_has_left(primary, owner, is_continued):
+    primary.tool.others = (Stanza("20261219-000000-0000", continues=(LINEAGE,), owner=Installation(owner)),)
+    opened(primary)
+    assert (primary.archiving.lineage == LINEAGE) is is_continued
 
 
 def test_a_deposed_primary_that_finds_its_successors_wal_records_no_lineage(primary):

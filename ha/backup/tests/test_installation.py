@@ -139,6 +139,18 @@ def test_an_emptied_instance_takes_its_peers_identity_and_not_they_its(names_lin
     assert agreed(emptied, [peer]) == agreed(peer, [emptied]) == peer
 
 
+def test_one_outdated_volume_does_not_move_its_peers_but_an_emptied_one_moves_along():
+    moved, stayed = start(SOURCE, REBUILT), start(start(SOURCE, ROTATED), REBUILT)
+    assert agreed(moved, [stayed]) == agreed(stayed, [moved]) == stayed
+    assert agreed(start(here=REBUILT, has_data=False), [moved]) == moved
+
+
+def test_a_deposed_site_starts_no_job_while_it_retires(agent):
+    deposed = agent(HERE)
+    deposed.is_deposed = lambda: True
+    assert (deposed.server_parameters(), warned(deposed)) == (NO_JOBS, "")
+
+
 def test_an_emptied_instance_beside_older_agents_is_no_copy():
     emptied = start(has_data=False, names_lineage=True)
     assert agreed(emptied, [], has_older_peer=True).standing is ORIGINAL
@@ -265,7 +277,7 @@ def test_a_restore_of_another_installations_backup_is_own_only_for_related_data(
 ):
     me, theirs = agent(BESIDE), lineage(OLD)
     tool = repository(old=(theirs, 0), next=(lineage(NEXT, (OLD,)), 0), own=(lineage(OWN, owner=me.now), 0))
-    me.restored(theirs, tool, [me.now.id] * has_written_it, replaced)
+    me.restored(theirs, tool.histories(), time.time(), [me.now.id] * has_written_it, replaced)
     assert me.now.is_inert is is_inert
 
 
