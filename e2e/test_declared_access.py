@@ -17,7 +17,7 @@ from e2e.support.waiting import eventually
 pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full]
 
 COMMANDS = [f"{sys.executable} -m kube_flask synth --settings my.yaml", "kubectl apply --server-side -f dist"]
-GROUPS = '"kube_flask.read.shop", "kube_flask.write.shop"'
+GROUPS = ", ".join(f'"kube_flask.{one}.shop"' for one in ("read", "write", "read-granted", "write-granted"))
 OWNERS_CODE = """
 CREATE TABLE old AS SELECT 1 AS a; CREATE TABLE manual (); GRANT SELECT ON manual TO report;
 CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'ran as %', current_user; END$$;
@@ -28,6 +28,14 @@ CREATE EVENT TRIGGER refuse ON ddl_command_start WHEN TAG IN ('GRANT', 'REVOKE',
 EXECUTE FUNCTION refuse()
 """
 """If the agent ran this trigger, it could grant nothing."""
+SUPERUSERS_VIEW = "CREATE VIEW verifiers AS TABLE pg_authid"
+TENANTS = """
+CREATE TABLE orders (tenant text) PARTITION BY LIST (tenant); CREATE TABLE orders_b PARTITION OF orders DEFAULT;
+ALTER TABLE orders ENABLE ROW LEVEL SECURITY; SELECT 1
+"""
+COVERED = """
+SELECT name FROM unnest(ARRAY['orders', 'orders_b', 'verifiers']) name WHERE has_table_privilege(name, 'SELECT')
+"""
 MAY = "SELECT has_table_privilege('old', 'SELECT'), has_table_privilege('old', 'INSERT')"
 
 
@@ -51,10 +59,14 @@ def test_access_follows_the_settings(target: KindTarget, kubectl: Kubectl, setti
         target.fault("pod-lost", old.name).inject()
         wait_new_primary(target, old)
         wait_healthy(target)
+        psql(kubectl, primary(target).name, SUPERUSERS_VIEW, database="shop")
         shop.query("shop", "CREATE SCHEMA new; CREATE TABLE new.items (id serial); SELECT 1")
         assert shop.query("report", "TABLE new.items", "shop") == []
         apply((True, True), shop="write")
         assert shop.query("report", "INSERT INTO new.items DEFAULT VALUES RETURNING id", "shop") == [(1,)]
+
+        shop.query("shop", TENANTS)
+        eventually(lambda: shop.query("report", COVERED, "shop"), [("orders",)].__eq__, within=CREATED_S)
 
         apply((False, False))
         assert shop.query("report", "TABLE manual", "shop") == []

@@ -7,16 +7,28 @@ member. Removing the setting therefore takes effect at once, and cannot touch a 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 
 from ha.databases.declared import Declared
 from ha.databases.pending_statements import Catalog, Change, Item, Statement
 
-__all__ = ["GRANTS", "LEVELS", "access_changes", "group_name"]
+__all__ = [
+    "GRANTS",
+    "LEVELS",
+    "access_changes",
+    "confined",
+    "group_name",
+    "ledger_name",
+    "recreated",
+    "without_ledger",
+]
 
 LEVELS = ("read", "write")
-ACCESS, GRANTS = "access", "grants"
-"""The kinds of item: the role `part` is a member of a database's group; the groups have their privileges."""
+ACCESS, GRANTS, CONFINED = "access", "grants", "confined"
+"""The kinds of item: the role `part` is a member of a database's group; the groups have their privileges; a role has or
+had `access`, and so never gets all databases by default.
+"""
 MAX_NAME = 63
 
 
@@ -28,16 +40,64 @@ def group_name(database: str, level: str) -> str:
     return f"{name[: MAX_NAME - 13]}.{hashlib.sha256(database.encode()).hexdigest()[:12]}"
 
 
-def access_changes(declared: Declared, seen: Catalog, moving: Collection[str] = ()) -> list[Change]:
-    """Return the changes that can be applied now. The `moving` databases must keep the privileges of their source."""
+def ledger_name(database: str, level: str) -> str:
+    """Return the name of the role without members that gets every privilege together with a level's group.
+
+    A privilege that only this role holds was revoked from the group by a user, and is not granted again. Unlike a
+    table of the agent's, this ledger follows default privileges, renames and dumps.
+    """
+    return group_name(database, f"{level}-granted")
+
+
+def without_ledger(database: str, seen: Catalog) -> list[str]:
+    """Return the levels that were last applied by a release that kept no ledger."""
+    before = seen.before(Item(GRANTS, database))
+    return list(before["groups"]) if before and "ledgers" not in before else []
+
+
+def recreated(database: str, groups: Mapping[str, int], seen: Catalog) -> list[str]:
+    """Return the levels whose group, given by its OID, is not the role that was last granted to."""
+    before = (seen.before(Item(GRANTS, database)) or {}).get("groups", {})
+    return [level for level, oid in groups.items() if before.get(level, oid) != oid]
+
+
+def confined(declared: Declared, seen: Catalog) -> tuple[Declared, dict[str, str]]:
+    """Return the settings without the databases that a role would gain by losing its last `access`, and messages."""
+    roles, messages = dict(declared.roles), {}
+    for name, role in declared.roles.items():
+        if role.names_no_database and _had_access(role.twin_of or name, seen):
+            kept = tuple(one for one in role.databases if Item("user", one, name) in seen.applied)
+            roles[name] = replace(role, databases=kept)
+            if others := [one for one in role.databases if one not in kept]:
+                messages[f"databases of {name}"] = (
+                    f"role {name}: removing its `access` does not open {others[0]} to it; list its databases in "
+                    f"roles.{role.twin_of or name}.databases, or write `none` as its access"
+                )
+    return replace(declared, roles=roles), messages
+
+
+def _had_access(role: str, seen: Catalog) -> bool:
+    # Release 0.14.0 recorded only the memberships.
+    is_member = any((item.kind, item.part) == (ACCESS, role) for item in seen.applied)
+    return is_member or Item(CONFINED, role) in seen.applied
+
+
+def access_changes(
+    declared: Declared, seen: Catalog, moving: Collection[str] = (), stale: Collection[str] = ()
+) -> list[Change]:
+    """Return the changes that can be applied now.
+
+    The `moving` databases must keep the privileges of their source. The objects of the `stale` ones have changed.
+    """
     wanted = {
         Item(ACCESS, database, name): level
         for name, role in declared.roles.items()
         for database, level in role.access.items()
     }
     recorded = [item for item in seen.applied if item.kind in (ACCESS, GRANTS)]
-    steps = [
-        Change(Item("group", database, level), None, (Statement("CREATE ROLE {}", (group,)),))
+    steps = list(_confinements(declared, seen))
+    steps += [
+        _creation(database, group)
         for database, level in dict.fromkeys((item.name, level) for item, level in wanted.items())
         if (group := group_name(database, level)) not in seen.roles
     ]
@@ -45,9 +105,23 @@ def access_changes(declared: Declared, seen: Catalog, moving: Collection[str] = 
     for item in recorded:
         if item.kind == ACCESS and item not in wanted:
             steps.append(Change(item, None, _revokes(item, seen)))
-    for database in dict.fromkeys(item.name for item in (*wanted, *recorded)):
-        steps += _grants(database, seen, is_moving=database in moving)
+    for database in dict.fromkeys([*(item.name for item in (*wanted, *recorded)), *sorted(stale)]):
+        steps += _grants(database, declared, seen, is_moving=database in moving, is_stale=database in stale)
     return steps
+
+
+def _creation(database: str, role: str) -> Change:
+    return Change(Item("group", database, role), None, (Statement("CREATE ROLE {}", (role,)),))
+
+
+def _confinements(declared: Declared, seen: Catalog) -> Iterator[Change]:
+    """Yield the records of the roles that have `access`. One stays until the role names databases in another way."""
+    for name, role in declared.roles.items():
+        item = Item(CONFINED, name)
+        names_others = role.databases and not role.names_no_database
+        is_confined = bool(role.access) or (not names_others and _had_access(name, seen))
+        if name in seen.roles and is_confined != (item in seen.applied):
+            yield Change(item, {} if is_confined else None)
 
 
 def _membership(item: Item, level: str, seen: Catalog) -> Iterator[Change]:
@@ -73,7 +147,9 @@ def _revokes(item: Item, seen: Catalog, but: str = "") -> tuple[Statement, ...]:
     )
 
 
-def _grants(database: str, seen: Catalog, *, is_moving: bool) -> Iterator[Change]:
+def _grants(
+    database: str, declared: Declared, seen: Catalog, *, is_moving: bool, is_stale: bool
+) -> Iterator[Change]:
     """Yield a change if the groups in use, or the objects and creators that they must cover, may have changed."""
     item, there = Item(GRANTS, database), seen.databases.get(database)
     used = {group for role in seen.roles.values() for group in role.member_of}
@@ -81,11 +157,24 @@ def _grants(database: str, seen: Catalog, *, is_moving: bool) -> Iterator[Change
         level: seen.roles[name].oid for level in LEVELS if (name := group_name(database, level)) in used
     }
     if there is None or is_moving or not groups:
-        if item in seen.applied:
+        if item in seen.applied or (is_stale and not is_moving):
             yield Change(item, None)
         return
+    ledgers = [ledger_name(database, level) for level in groups]
+    if missing := [name for name in ledgers if name not in seen.roles]:
+        yield from (_creation(database, name) for name in missing)
+        return
+    before = seen.before(item) or {}
+    # A database that is no longer declared keeps its exclusions for as long as a role has access to it.
+    rules = before.get("rules", {"owner": "", "schemas": [], "tables": []})
+    if one := declared.databases.get(database):
+        rules = {"owner": one.owner, "schemas": list(one.private_schemas), "tables": list(one.private_tables)}
     # The version changes with the owner and with each GRANT on the database, as for a new role or a restored table.
-    extensions = sorted(one.part for one in seen.applied if one[:2] == ("extension", database))
-    spec = {"groups": groups, "version": there.version, "extensions": extensions}
-    if seen.before(item) != spec:
+    spec = {
+        "groups": groups,
+        "ledgers": [seen.roles[name].oid for name in ledgers],
+        "version": there.version,
+        "rules": rules,
+    }
+    if before != spec or is_stale:
         yield Change(item, spec)

@@ -16,10 +16,12 @@ import psycopg2.extensions
 from psycopg2 import sql
 
 from ha.base.process import back_off_s
-from ha.databases.access import GRANTS, access_changes
+from ha.databases.access import GRANTS, access_changes, confined, recreated, without_ledger
+from ha.databases.access_rules import Private
+from ha.databases.access_watch import AccessWatch
 from ha.databases.declared import Declared, DeclaredSource
 from ha.databases.extensions import create_extension
-from ha.databases.object_grants import ObjectGrants
+from ha.databases.object_grants import ObjectGrants, Wanted
 from ha.databases.pending_statements import (
     Catalog,
     Change,
@@ -42,10 +44,10 @@ __all__ = ["Databases"]
 
 log = logging.getLogger("ha.databases")
 CHECK_EVERY_S = 5.0
-ROUNDS = 5
+ROUNDS = 6
 """The most passes over the catalog in one run, because some changes become possible only after others.
 
-The passes cover the roles, two levels of objects that depend on them, and a check that nothing is left.
+The passes cover the roles, three levels of objects that depend on them, and a check that nothing is left.
 """
 RESTORED_S = 60.0
 """How long the agent waits before it recreates a dropped role or database.
@@ -53,6 +55,8 @@ RESTORED_S = 60.0
 `pg_restore --clean --create` may have dropped the object, and may be about to create it again.
 """
 AGAIN_S, RARELY_S = 5.0, 300.0
+GRANTS_AGAIN_S = 20.0
+"""The longest back-off for grants: one locked table must not keep the others from their privileges for long."""
 LIMITS = "SET statement_timeout = '60s'; SET lock_timeout = '5s'"
 """Some extensions take long to create. The lock timeout is short, because a waiting statement blocks others."""
 CATALOG_QUERY = """
@@ -102,6 +106,7 @@ class Databases:
     ) -> None:
         self._source, self._secrets, self._connect = source, secrets, connect
         self.copies, self._grants = SecretCopies(secrets.api), ObjectGrants()
+        self._watch = AccessWatch(self._session)
         self._leads: Epoch | None = None
         self._wanted: tuple[Declared, Mapping[str, str]] | None = None
         self._refreshed_in: Epoch | None = None
@@ -157,6 +162,7 @@ class Databases:
         leads = me.leads if me.role == "primary" else None
         if leads != self._leads:
             self._leads, self._wanted, self._lost = leads, None, {}
+            self._watch = AccessWatch(self._session)
             self.close()
             self.begins.set()
         if leads is None:
@@ -192,20 +198,30 @@ class Databases:
 
     def _reconcile(self, session: Session, declared: Declared, passwords: Mapping[str, str]) -> None:
         moving = _moving(session, declared)
-        for _ in range(ROUNDS):
+        for number in range(ROUNDS):
             seen = read_catalog(session)
-            if (declared, passwords, seen, moving) == self._settled:
+            if number == 0:
+                self._watch.check(session, seen, declared.databases, moving)
+            if (declared, passwords, seen, moving) == self._settled and not self._watch.stale:
                 return
             restoring = self._restoring(lost(seen))
-            steps = due(declared, passwords, seen, restoring)
-            steps += [step for step in access_changes(declared, seen, moving) if _may_run(step, restoring)]
+            allowed, not_opened = confined(declared, seen)
+            steps = due(allowed, passwords, seen, restoring)
+            access = access_changes(declared, seen, moving, self._watch.stale)
+            steps += [step for step in access if _may_run(step, restoring)]
             self._settled = None if steps or restoring else (declared, passwords, seen, moving)
             if not [step for step in steps if self._is_done(session, step, seen)]:
                 break
         left = {step.item for step in steps}
         self._failed = {item: failure for item, failure in self._failed.items() if item in left}
         failures = {str(item): f"{item}: {failure.why}" for item, failure in self._failed.items()}
-        self._problems.now(refused(declared, seen) | failures)
+        left_out = {
+            f"{name}: {note}": f"database {name}: {note}"
+            for name, notes in self._grants.notes.items()
+            for note in notes
+            if Item(GRANTS, name) in seen.applied
+        }
+        self._problems.now(refused(declared, seen) | not_opened | left_out | failures)
 
     def _restoring(self, missing: Collection[Item]) -> set[Item]:
         now = time.monotonic()
@@ -224,7 +240,8 @@ class Databases:
             self._do(session, step)
         except psycopg2.Error as error:
             times = failed.times + 1 if failed else 1
-            again_at = time.monotonic() + back_off_s(times, AGAIN_S, RARELY_S)
+            longest_s = GRANTS_AGAIN_S if step.item.kind == GRANTS else RARELY_S
+            again_at = time.monotonic() + back_off_s(times, AGAIN_S, longest_s)
             self._failed[step.item] = Failure(_why(step, error), times, again_at)
             return False
         self._failed.pop(step.item, None)
@@ -250,10 +267,23 @@ class Databases:
 
     def _grant(self, step: Change, seen: Catalog) -> bool:
         """Apply the groups' privileges in a database, and return whether that is complete."""
-        if step.item.name not in seen.databases:
-            return True
-        with closing(self._session(step.item.name)) as there:
-            return self._grants.apply(there, step.said["groups"] if step.said else ())
+        name, wanted = step.item.name, Wanted()
+        if step.said:
+            rules, groups = step.said["rules"], step.said["groups"]
+            private = Private(rules["schemas"], rules["tables"])
+            wanted = Wanted(
+                tuple(groups),
+                rules["owner"],
+                private,
+                without_ledger(name, seen),
+                recreated(name, groups, seen),
+            )
+        if name in seen.databases:
+            with closing(self._session(name)) as there:
+                if not self._grants.apply(there, wanted):
+                    return False
+        self._watch.stale.discard(name)
+        return True
 
     def _do(self, session: Session, step: Change) -> None:
         name, spec = step.item.name, step.said

@@ -28,6 +28,8 @@ class Database:
     owner: str
     extensions: tuple[str, ...] = ()
     locale: str = ""
+    private_schemas: tuple[str, ...] = ()
+    private_tables: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -47,6 +49,7 @@ class Role:
     - twin_of: the role that its sessions switch to with SET ROLE.
     - namespaces: the other namespaces that get a copy of its Secret.
     - access: `read` or `write`, by database.
+    - names_no_database: `databases` has all declared databases only because the settings name none for it.
     """
 
     secret: str = ""
@@ -59,6 +62,7 @@ class Role:
     hosts: Hosts = Hosts()
     namespaces: tuple[str, ...] = ()
     access: Mapping[str, str] = field(default_factory=dict)
+    names_no_database: bool = False
 
 
 @dataclass(frozen=True)
@@ -107,7 +111,13 @@ def _texts(raw: Mapping[str, Any]) -> dict[str, str]:
 
 def _databases(raw: Mapping[str, Any]) -> dict[str, Database]:
     return {
-        name: Database(one["owner"], tuple(one.get("extensions", ())), one.get("locale", ""))
+        name: Database(
+            one["owner"],
+            tuple(one.get("extensions", ())),
+            one.get("locale", ""),
+            tuple(one.get("private_schemas", ())),
+            tuple(one.get("private_tables", ())),
+        )
         for name, one in raw.items()
     }
 
@@ -135,6 +145,7 @@ def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role
             hosts=hosts if one.get("keys") else Hosts(),
             namespaces=tuple(one.get("namespaces", ())),
             access=_texts(one.get("access", {})),
+            names_no_database=one.get("names_no_database", False),
         )
         for name, one in raw.items()
     }

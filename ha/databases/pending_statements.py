@@ -58,7 +58,7 @@ class Item(NamedTuple):
     @property
     def is_of_role(self) -> bool:
         """Whether the item belongs to a role; else it belongs to a database."""
-        return self.kind in ("role", "password", "member", "twin")
+        return self.kind in ("role", "password", "member", "twin", "confined")
 
     def __str__(self) -> str:
         whole = "role" if self.is_of_role else "database"

@@ -13,9 +13,10 @@ from typing import Any
 import psycopg2
 import pytest
 
-from ha.databases import create_and_alter, object_grants
+from ha.databases import access_watch, create_and_alter, object_grants
 from ha.databases.access import group_name
-from ha.databases.create_and_alter import Databases
+from ha.databases.access_catalog import read_objects
+from ha.databases.access_rules import PRIVILEGES, Target
 from ha.databases.declared import Database, Declared, Role
 from ha.databases.tests.test_create_and_alter import World, postgres, world
 from ha.loader.ownership import read_ownership
@@ -34,26 +35,31 @@ READS = ("TABLE {}.t", "TABLE {}.v", "TABLE {}.m", "TABLE {}.p", "TABLE {}.p1", 
 WRITES = ("INSERT INTO {}.t (a) VALUES (1)", "UPDATE {}.v SET a = 2", "DELETE FROM {}.p1")
 NEVER = ("TRUNCATE {}.t", "CREATE TABLE {}.mine ()", "TABLE pg_authid")
 ODD = '"o\'d""d %s {}"'
+WRITERS = '"kube_flask.write.shop"'
 MENTIONS = """
 SELECT count(*) FROM pg_shdepend WHERE deptype = 'a' AND pg_get_userbyid(refobjid) ^@ 'kube_flask.'
 """
 
 
-def declared(level: str = "") -> Declared:
+def declared(level: str = "", **private: tuple[str, ...]) -> Declared:
     report = Role(databases=("shop",), access={"shop": level} if level else {})
-    return Declared({"shop": Database("shop")}, {"shop": Role(databases=("shop",)), "report": report}, {})
+    return Declared(
+        {"shop": Database("shop", **private)}, {"shop": Role(databases=("shop",)), "report": report}, {}
+    )
 
 
 @pytest.fixture
 def shop(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     # One run then completes the grants, however slow the machine is.
     monkeypatch.setattr(object_grants, "BUDGET_S", math.inf)
+    monkeypatch.setattr(access_watch, "REST_FACTOR", 0)
     world.follow(declared())
     run(world, "shop", OBJECTS.format("old"))
     yield world
     world.query("DROP DATABASE shop WITH (FORCE)")
     world.query("DROP DATABASE IF EXISTS copy")
-    world.query('DROP ROLE IF EXISTS report, other, "kube_flask.read.shop", "kube_flask.write.shop"')
+    for (role,) in world.query("SELECT oid::regrole FROM pg_roles WHERE rolname !~ '^(pg_|postgres$|shop$)'"):
+        world.query(f"DROP ROLE {role}")
 
 
 def run(world: World, role: str, statement: str) -> None:
@@ -94,33 +100,205 @@ def test_a_removed_role_loses_the_access_and_keeps_manual_grants(shop: World) ->
     assert (allowed(shop, "old"), allowed(shop, "old", "other")) == (READS[:1], READS + WRITES)
 
 
-def test_other_creators_are_covered_and_a_superusers_tables_are_only_readable(shop: World) -> None:
-    shop.query("CREATE EXTENSION pg_buffercache", "shop")
+def test_the_objects_of_other_roles_are_covered_as_far_as_the_owner_may_use_them(shop: World) -> None:
+    shop.query("CREATE EXTENSION pg_buffercache; GRANT SELECT ON pg_buffercache TO shop", "shop")
     shop.follow(declared("write"))
     shop.query("CREATE ROLE other; GRANT CONNECT, CREATE ON DATABASE shop TO other")
     shop.follow()
     for role, expected in (("other", READS + WRITES), ("postgres", READS)):
-        run(shop, role, OBJECTS.format(f"of_{role}"))
-        assert allowed(shop, f"of_{role}") == expected
-    assert shop.query("SELECT has_table_privilege('report', 'pg_buffercache', 'SELECT')", "shop") == [
-        (False,)
+        schema = f"of_{role}"
+        run(shop, role, OBJECTS.format(schema))
+        assert allowed(shop, schema) == ()
+        shop.follow()
+        assert allowed(shop, schema) == ()
+        assert f"leaves out {schema}.m and 3 more, which the database's owner" in shop.databases.problems[0]
+        for what in ("SCHEMA", "ALL TABLES IN SCHEMA", "ALL SEQUENCES IN SCHEMA"):
+            run(shop, role, f"GRANT ALL ON {what} {schema} TO shop")
+        shop.follow()
+        assert (allowed(shop, schema), shop.databases.problems) == (expected, ())
+    assert not may(shop, "SELECT", "pg_buffercache")
+
+
+def may(world: World, privilege: str, table: str, database: str = "shop") -> bool:
+    return world.query(f"SELECT has_table_privilege('report', '{table}', '{privilege}')", database) == [
+        (True,)
     ]
 
 
-def test_an_idle_agent_and_a_new_primary_open_no_session_in_the_database(shop: World) -> None:
+@pytest.mark.parametrize("database_owner", ["shop", "postgres"])
+def test_no_reader_gets_a_password_verifier(shop: World, database_owner: str) -> None:
+    shop.query(f"ALTER DATABASE shop OWNER TO {database_owner}")
+    shop.query("CREATE ROLE other IN ROLE shop, pg_read_all_data; GRANT CONNECT ON DATABASE shop TO other")
     shop.follow(declared("read"))
-    opened: list[str] = []
+    run(shop, "other", "CREATE VIEW old.members AS TABLE pg_authid")
+    lookup = (
+        "FUNCTION admin.f() RETURNS text SECURITY DEFINER RETURN (SELECT max(rolpassword) FROM pg_authid)"
+    )
+    shop.query(f"CREATE SCHEMA admin; CREATE VIEW public.v AS TABLE pg_authid; CREATE {lookup}", "shop")
+    for _ in ("default privileges", "the next check"):
+        for statement in ("TABLE old.members", "TABLE public.v", "SELECT admin.f()"):
+            with pytest.raises(psycopg2.errors.InsufficientPrivilege):
+                run(shop, "report", statement)
+        shop.follow()
+    assert allowed(shop, "old") == READS
 
-    def connect(name: str) -> psycopg2.extensions.connection:
-        opened.append(name)
-        return shop.postgres.connect(name)
 
-    shop.databases.close()
-    shop.databases = Databases(shop.settings, shop.secrets, connect)
-    for statement in ("VACUUM FREEZE", "CREATE TABLE old.more ()", "ANALYZE"):
+def test_tables_that_no_default_privilege_covers_get_theirs_at_the_next_check(shop: World) -> None:
+    shop.follow(declared("write"))
+    shop.query("CREATE ROLE other IN ROLE shop; CREATE ROLE temporary IN ROLE shop")
+    shop.query("CREATE TABLE old.restored (); ALTER TABLE old.restored OWNER TO shop", "shop")
+    run(shop, "other", OBJECTS.format("first"))
+    shop.follow()
+    run(shop, "other", OBJECTS.format("second"))
+    assert allowed(shop, "first") == allowed(shop, "second") == READS + WRITES
+    assert may(shop, "INSERT", "old.restored")
+    shop.query("DROP ROLE temporary")
+
+
+def test_a_manual_revoke_stays(shop: World) -> None:
+    shop.follow(declared("write"))
+    run(shop, "shop", f"CREATE TABLE old.secret (); REVOKE ALL ON old.secret FROM {WRITERS}")
+    run(shop, "shop", f"REVOKE DELETE ON old.p1 FROM {WRITERS}")
+    shop.query("CREATE ROLE other; GRANT CONNECT ON DATABASE shop TO other")
+    shop.follow()
+    assert not may(shop, "SELECT", "old.secret")
+    assert (allowed(shop, "old"), shop.databases.problems) == (READS + WRITES[:2], ())
+
+
+def test_a_dropped_group_gets_its_privileges_again(shop: World) -> None:
+    shop.follow(declared("write"))
+    shop.query(f"DROP OWNED BY {WRITERS}; DROP ROLE {WRITERS}", "shop")
+    shop.follow()
+    assert allowed(shop, "old") == READS + WRITES
+
+
+def test_an_upgrade_takes_only_the_excess_and_keeps_a_manual_revoke(
+    shop: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop.query("CREATE SCHEMA admin; CREATE TABLE admin.t (); CREATE TABLE old.restored ()", "shop")
+    run(shop, "shop", "CREATE TABLE old.secret ()")
+    grant_as_release_0_14(shop, "write")
+    shop.query(f"REVOKE ALL ON old.secret FROM {WRITERS}; ALTER TABLE old.restored OWNER TO shop", "shop")
+    change, meanwhile = object_grants._change, set()
+
+    def observed(cursor: Any, target: Target, statements: str) -> bool:
+        is_done = change(cursor, target, statements)
+        meanwhile.add(allowed(shop, "old"))
+        return is_done
+
+    monkeypatch.setattr(object_grants, "_change", observed)
+    shop.follow(declared("write"))
+    shop.follow()
+    shop.query("CREATE TABLE public.later ()", "shop")
+    assert meanwhile == {READS + WRITES}
+    assert not any(may(shop, "SELECT", table) for table in ("admin.t", "public.later", "old.secret"))
+    assert may(shop, "INSERT", "old.restored")
+
+
+def grant_as_release_0_14(world: World, level: str) -> None:
+    """Grant a level on every object and by default, and record that as the release without a ledger did."""
+    group = f'"{group_name("shop", level)}"'
+    world.query(f"CREATE ROLE {group} ROLE report")
+    with closing(world.postgres.connect("shop")) as session, session.cursor() as cursor:
+        for role, of_role in (("shop", level), ("postgres", "read")):
+            for keyword, privileges in PRIVILEGES[of_role].items():
+                grant = f"GRANT {', '.join(privileges)} ON"
+                cursor.execute(f"ALTER DEFAULT PRIVILEGES FOR ROLE {role} {grant} {keyword}S TO {group}")
+        for one in read_objects(cursor, "shop"):
+            if not one.is_internal:
+                privileges = PRIVILEGES["read" if one.is_superusers else level][one.keyword]
+                cursor.execute(f"GRANT {', '.join(privileges)} ON {one.keyword} {one.name} TO {group}")
+    spec = f"json_build_object('groups', json_build_object('{level}', '{group}'::regrole::oid::bigint))"
+    row = f"'grants', 'shop', '', oid, {spec} FROM pg_database WHERE datname = 'shop'"
+    world.query(f"INSERT INTO kube_flask.applied SELECT {row}", "repmgr")
+
+
+@pytest.mark.parametrize("access", [{"copy": "read"}, {}])
+def test_a_clone_loses_the_groups_of_its_source(shop: World, access: dict[str, str]) -> None:
+    shop.follow(declared("write"))
+    shop.query("CREATE DATABASE copy TEMPLATE shop OWNER shop")
+    report = Role(databases=("shop", "copy"), access={"shop": "write", **access})
+    databases = {"shop": Database("shop"), "copy": Database("shop")}
+    shop.follow(Declared(databases, {**declared().roles, "report": report}, {}))
+    shop.query("SET ROLE shop; CREATE TABLE old.later ()", "copy")
+    for table in ("old.t", "old.later"):
+        assert (may(shop, "SELECT", table, "copy"), may(shop, "INSERT", table, "copy")) == (
+            bool(access),
+            False,
+        )
+    assert allowed(shop, "old") == READS + WRITES
+
+
+def test_exclusions_hold_from_the_start_and_end_with_their_setting(shop: World) -> None:
+    shop.follow(declared("write", private_schemas=("new",), private_tables=("old.t",)))
+    assert allowed(shop, "old") == ("TABLE {}.p", "TABLE {}.p1", "DELETE FROM {}.p1")
+    assert "private_schemas names new, which the database does not have" in shop.databases.problems[0]
+    run(shop, "shop", OBJECTS.format("new"))
+    assert allowed(shop, "new") == ()
+    shop.follow(replace(declared("write"), databases={}))
+    assert (allowed(shop, "new"), shop.databases.problems) == ((), ())
+    shop.follow(declared("write"))
+    assert allowed(shop, "old") == allowed(shop, "new") == READS + WRITES
+
+
+def test_a_new_partition_or_view_never_bypasses_row_level_security(shop: World) -> None:
+    shop.follow(declared("read"))
+    run(shop, "shop", "ALTER TABLE old.p ENABLE ROW LEVEL SECURITY")
+    shop.follow()
+    run(
+        shop,
+        "shop",
+        "CREATE TABLE old.p2 PARTITION OF old.p FOR VALUES IN (2); CREATE VIEW old.w AS TABLE old.p",
+    )
+    for _ in ("default privileges", "the next check"):
+        assert not any(may(shop, "SELECT", table) for table in ("old.p1", "old.p2", "old.w"))
+        shop.follow()
+    assert "leaves out old.w, which would bypass row-level security" in shop.databases.problems[0]
+    run(shop, "shop", "ALTER VIEW old.w SET (security_invoker = on)")
+    shop.follow()
+    assert (may(shop, "SELECT", "old.w"), shop.databases.problems) == (True, ())
+
+
+def test_removing_the_last_access_opens_no_database(shop: World) -> None:
+    def connects(**roles: Role) -> list[object]:
+        databases = {"shop": Database("shop"), "copy": Database("shop")}
+        shop.follow(Declared(databases, {**declared("read").roles, **roles}, {}))
+        query = "SELECT rolname FROM pg_roles WHERE rolname IN ('report', 'other') AND "
+        return [
+            name
+            for (name,) in shop.query(query + "has_database_privilege(oid, 'copy', 'CONNECT') ORDER BY 1")
+        ]
+
+    everywhere = Role(databases=("copy", "shop"), names_no_database=True)
+    assert connects() == []
+    for _ in range(2):
+        assert connects(report=everywhere, other=everywhere) == ["other"]
+        assert "role report: removing its `access` does not open copy" in shop.databases.problems[0]
+    assert connects(report=Role(databases=("copy",))) == ["report"]
+    assert shop.databases.problems == ()
+
+
+def test_only_a_changed_catalog_is_read_again(shop: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    shop.follow(declared("read"))
+    shop.follow()
+    reads = []
+    monkeypatch.setattr(object_grants, "read_objects", lambda *both: reads.append(1) or read_objects(*both))
+    for statement in ("INSERT INTO old.t (a) VALUES (1)", "CREATE TEMP TABLE more ()", "ANALYZE old.t"):
         shop.query(statement, "shop")
         shop.follow()
-    assert opened == ["repmgr"]
+    assert reads == []
+    run(shop, "shop", "CREATE TABLE old.more ()")
+    shop.follow()
+    assert reads == [1]
+
+
+def test_without_access_the_agent_opens_no_session_in_the_database(shop: World) -> None:
+    for level in ("read", ""):
+        shop.follow(declared(level))
+    opened: list[str] = []
+    shop.databases._connect = lambda name: opened.append(name) or shop.postgres.connect(name)
+    shop.follow()
+    assert opened == []
 
 
 def test_a_migration_neither_delays_the_agent_nor_hides_its_tables(
@@ -148,7 +326,7 @@ def test_a_migration_neither_delays_the_agent_nor_hides_its_tables(
 
 def test_a_concurrent_alter_table_waits_for_the_grant_and_succeeds(shop: World) -> None:
     [(oid,)] = shop.query("SELECT 'old.t'::regclass::oid", "shop")
-    target = object_grants.Target("TABLE", "old.t", False, True, [], int(str(oid)), True)
+    target = Target("TABLE", "old.t", oid=int(str(oid)), kind="r")
     migrations = []
 
     class Interrupted(psycopg2.extensions.cursor):
@@ -168,7 +346,7 @@ def test_a_concurrent_alter_table_waits_for_the_grant_and_succeeds(shop: World) 
 def test_a_table_that_took_the_name_of_another_gets_no_privilege(shop: World) -> None:
     shop.query("CREATE TABLE old.secret ()", "shop")
     [(oid,)] = shop.query("SELECT 'old.t'::regclass::oid", "shop")
-    target = object_grants.Target("TABLE", "old.secret", False, True, [], int(str(oid)), True)
+    target = Target("TABLE", "old.secret", oid=int(str(oid)), kind="r")
     with closing(shop.postgres.connect("shop")) as session:
         assert not object_grants._change(session.cursor(), target, "GRANT INSERT ON old.secret TO report")
     assert shop.query("SELECT relacl FROM pg_class WHERE relname = 'secret'", "shop") == [(None,)]
