@@ -63,7 +63,13 @@ def other_namespaces(settings: Settings, login: Login) -> list[str]:
 def databases_json(settings: Settings) -> dict[str, Any]:
     """Return the contents of databases.json. The agents create and alter these databases and roles but drop none."""
     databases = {
-        name: {"owner": one.owner or name, "extensions": list(one.extensions), "locale": one.locale}
+        name: {
+            "owner": one.owner or name,
+            "extensions": list(one.extensions),
+            "locale": one.locale,
+            **({"private_schemas": list(one.private_schemas)} if one.private_schemas else {}),
+            **({"private_tables": list(one.private_tables)} if one.private_tables else {}),
+        }
         for name, one in settings.all_databases.items()
     }
     with_secret = {one.name for one in _roles_with_secret(settings)}
@@ -77,7 +83,8 @@ def databases_json(settings: Settings) -> dict[str, Any]:
             "connections": one.role.connections,
             "replication": one.role.replication,
             **({"twin_of": one.role.twin_of} if one.role.twin_of else {}),
-            **({"access": dict(one.role.access)} if one.role.access else {}),
+            **({"access": access} if (access := one.role.granted_access) else {}),
+            **({"names_no_database": True} if one.names_no_database else {}),
             **({"namespaces": copies} if (copies := other_namespaces(settings, one)) else {}),
         }
         for one in settings.logins

@@ -11,6 +11,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from synth.settings.extensions import extension_error
+from synth.settings.input_limits import MAX_NAMESPACES
 from synth.settings.value_types import Flag, IntRange, SettingsError, Text, group, label, require
 from synth.settings.versions import DEFAULT
 
@@ -21,6 +22,7 @@ __all__ = [
     "Login",
     "Role",
     "RoleName",
+    "granted_roles",
     "logins",
     "validate_databases",
 ]
@@ -49,6 +51,18 @@ Extension = Annotated[str, Text(EXTENSION, "an extension's name, such as pg_trgm
 Locale = Annotated[
     str, Text(LOCALE, f"a locale such as de_DE.UTF-8 or C (languages {', '.join(LANGUAGES)})", optional=True)
 ]
+NOT_IN_NAME = r'"*\x00-\x1f'
+"""Quotes and wildcards are refused, because an exclusion that matches nothing protects nothing."""
+SchemaName = Annotated[
+    str, Text(re.compile(rf"[^{NOT_IN_NAME}]{{1,63}}"), "a schema's name, without quotes or wildcards")
+]
+TableName = Annotated[
+    str,
+    Text(
+        re.compile(rf"[^{NOT_IN_NAME}]{{1,63}}\.[^{NOT_IN_NAME}]{{1,63}}"),
+        "a schema and a table, such as public.salaries, without quotes or wildcards",
+    ),
+]
 
 RESERVED_DATABASES = ("postgres", "repmgr", "template0", "template1")
 RESERVED_ROLES = ("postgres", "repmgr", "monitor", "public", "none")
@@ -72,6 +86,12 @@ class Database:
     """Extensions to create in the database. Those not bundled with PostgreSQL need `postgres.packages`."""
     locale: Locale = ""
     """The database's locale, fixed when it is created. If empty, en_US.UTF-8 is used."""
+    private_schemas: tuple[SchemaName, ...] = ()
+    """Schemas that `roles.NAME.access` leaves out, with everything in them."""
+    private_tables: tuple[TableName, ...] = ()
+    """Tables, views and sequences that `roles.NAME.access` leaves out, such as `public.salaries`.
+    Their partitions, parents and views are left out too.
+    """
 
     def __post_init__(self) -> None:
         language, _, country = self.locale.partition(".")[0].partition("_")
@@ -100,12 +120,17 @@ class Role:
     """
     namespaces: tuple[Annotated[str, label("a namespace")], ...] = ()
     """Existing namespaces that get a copy of the role's Secret, with the CA certificate as `ca.crt`.
-    The copy follows password changes and rotations.
+    The copy follows password changes and rotations. All roles together may name 100 namespaces.
     """
-    access: dict[DatabaseName, Literal["read", "write"]] = field(default_factory=dict)
+    access: dict[DatabaseName, Literal["read", "write", "none"]] = field(default_factory=dict)
     """`read` or `write` on the present and future tables and sequences of a database, such as `{shop: read}`.
-    Removing an entry revokes it.
+    `none` revokes it, and the right to connect.
     """
+
+    @property
+    def granted_access(self) -> dict[str, str]:
+        """The entries of `access` that grant something."""
+        return {database: level for database, level in self.access.items() if level != "none"}
 
 
 @dataclass(frozen=True)
@@ -115,6 +140,8 @@ class Login:
     name: str
     role: Role
     databases: tuple[str, ...]
+    names_no_database: bool = False
+    """Whether it has all databases only because the settings name none for it."""
 
 
 def validate_databases(
@@ -124,6 +151,7 @@ def validate_databases(
     major: int = DEFAULT,
 ) -> None:
     """Validate databases and roles against each other and the installed packages. Raises SettingsError."""
+    _check_namespace_count(roles)
     for name, database in databases.items():
         where = f"databases.{name}"
         require(name not in RESERVED_DATABASES, where, "is a reserved database name; choose another name")
@@ -146,6 +174,7 @@ def validate_databases(
         _check_databases_of(name, role, databases)
     _check_twins(databases, roles)
     _check_no_cycle(roles)
+    _check_not_owners(databases, roles)
     secrets: dict[str, str] = {}
     for login in (*roles, *_owners(databases)):
         same = secrets.setdefault(login.replace("_", "-"), login)
@@ -165,8 +194,41 @@ def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iter
             role = replace(role, member_of=(role.twin_of,))
         acts_as = role.twin_of or name
         original = roles.get(acts_as, plain)
-        named = dict.fromkeys([*owned.get(acts_as, ()), *original.databases, *original.access])
-        yield Login(name, role, tuple(named) or every_database)
+        named = dict.fromkeys([*owned.get(acts_as, ()), *original.databases, *original.granted_access])
+        names_none = not (named or original.access)
+        yield Login(name, role, every_database if names_none else tuple(named), names_none)
+
+
+def granted_roles(name: str, roles: Mapping[str, Role]) -> set[str]:
+    """Return the roles that a role is a member of, directly or through others."""
+    found, new = set[str](), {name}
+    while new := {other for one in new if one in roles for other in roles[one].member_of} - found:
+        found |= new
+    return found
+
+
+def _check_namespace_count(roles: Mapping[str, Role]) -> None:
+    namespaces: set[str] = set()
+    for name, role in roles.items():
+        namespaces.update(role.namespaces)
+        why = f"brings the namespaces with copies of Secrets to {len(namespaces):,}; the limit is {MAX_NAMESPACES}"
+        require(len(namespaces) <= MAX_NAMESPACES, f"roles.{name}.namespaces", why)
+
+
+def _check_not_owners(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None:
+    """Refuse an access below `write` for a database's owner or its members, which can write and drop regardless."""
+    for name, role in roles.items():
+        limited = {database: level for database, level in role.access.items() if level != "write"}
+        groups = granted_roles(name, roles) if limited else set()
+        for database, level in limited.items():
+            setting, owner = f"roles.{name}.access.{database}", databases[database].owner or database
+            why = f"is {level}, but {name} owns that database and can always write; give the access to another role"
+            require(owner != name, setting, why)
+            why = (
+                f"is {level}, but {name} is a member of the owner {owner} and can always write; "
+                f"remove that membership from roles.{name}.in"
+            )
+            require(owner not in groups, setting, why)
 
 
 def _check_databases_of(name: str, role: Role, databases: Mapping[str, Database]) -> None:
@@ -174,10 +236,6 @@ def _check_databases_of(name: str, role: Role, databases: Mapping[str, Database]
         for other in named:
             why = f"names {other}, which is not listed in `databases`; add it there"
             require(other in databases, f"roles.{name}.{setting}", why)
-    for other, level in role.access.items():
-        why = f"is read, but {name} owns that database and can always write; give the access to another role"
-        is_owner = (databases[other].owner or other) == name
-        require(level != "read" or not is_owner, f"roles.{name}.access.{other}", why)
 
 
 def _check_twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None:

@@ -8,13 +8,24 @@ from typing import Any
 
 from synth.settings.sources import UsageError
 
-__all__ = ["MAX_BYTES", "MAX_DEPTH", "MAX_VALUES", "TOO_DEEP", "TOO_LARGE", "TOO_MANY", "within_limits"]
+__all__ = [
+    "MAX_BYTES",
+    "MAX_DEPTH",
+    "MAX_NAMESPACES",
+    "MAX_VALUES",
+    "TOO_DEEP",
+    "TOO_LARGE",
+    "TOO_MANY",
+    "within_limits",
+]
 
 MAX_BYTES = 1 << 20
 MAX_DEPTH = 32
 """The most maps and lists inside each other. A patch with a node affinity needs 14."""
 MAX_VALUES = 50_000
 """The most keys and values. A YAML alias counts as everything that it stands for."""
+MAX_NAMESPACES = 100
+"""The most namespaces that get copies of Secrets. Each adds objects to dist/, and requests to the primary's checks."""
 
 TOO_LARGE = "is larger than 1 MiB, the limit for settings; check that it is the right file"
 TOO_DEEP = f"is nested too deeply; the limit is {MAX_DEPTH} levels"

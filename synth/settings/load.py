@@ -13,6 +13,7 @@ from typing import Any
 import yaml
 
 from synth.settings import Pgpool, Settings, SettingsError, derive
+from synth.settings.access_notes import access_notes
 from synth.settings.architecture_notes import architecture_notes
 from synth.settings.backup_notes import backup_notes
 from synth.settings.combinations import check_demo_login, ineffective, without_unusable_preset_values
@@ -118,6 +119,7 @@ def _combine(
         raise _usage_error(error, given) from None
     for line in (
         *ineffective(settings, written),
+        *access_notes(settings),
         *backup_notes(settings),
         *sizing_notes(settings, given),
         *risks,

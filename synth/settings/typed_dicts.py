@@ -38,6 +38,8 @@ class DatabaseDict(TypedDict, total=False):
     owner: str
     extensions: list[str] | tuple[str, ...]
     locale: str
+    private_schemas: list[str] | tuple[str, ...]
+    private_tables: list[str] | tuple[str, ...]
 
 
 RoleDict = TypedDict("RoleDict", {
@@ -47,7 +49,7 @@ RoleDict = TypedDict("RoleDict", {
     "replication": bool,
     "twin_of": str,
     "namespaces": list[str] | tuple[str, ...],
-    "access": Mapping[str, Literal["read", "write"]],
+    "access": Mapping[str, Literal["read", "write", "none"]],
 }, total=False)
 
 

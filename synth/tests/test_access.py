@@ -1,5 +1,7 @@
 """The setting `roles.NAME.access`: what reaches the agents, and its errors."""
 
+import re
+
 import pytest
 
 from ha.databases.declared import Declared
@@ -27,9 +29,70 @@ def test_a_role_and_its_twin_connect_only_to_the_databases_of_its_access():
         ({"report": {"access": ["shop"]}}, "roles.report.access "),
         ({"report": {"access": {"store": "read"}}}, "roles.report.access names store, which is not listed"),
         ({"shop": {"access": {"shop": "read"}}}, "roles.shop.access.shop is read, but shop owns"),
+        ({"shop": {"access": {"shop": "none"}}}, "roles.shop.access.shop is none, but shop owns"),
+        ({"report": {"in": ["shop"], "access": {"shop": "read"}}}, "report is a member of the owner shop"),
+        (
+            {"ci": {"in": ["shop"]}, "report": {"in": ["ci"], "access": {"shop": "read"}}},
+            "report is a member of the owner shop",
+        ),
+        (
+            {"shop": {"namespaces": [f"n{n}" for n in range(20_000)]}},
+            "shop.namespaces .* 20,000; the limit is 100",
+        ),
+        (
+            {name: {"namespaces": [f"{name}{n}" for n in range(51)]} for name in ("blog", "shop")},
+            "roles.shop.namespaces .* 102; the limit is 100",
+        ),
         ({"two": {"twin_of": "shop", "access": {"blog": "read"}}}, "roles.two.twin_of .* `access`"),
     ],
 )
 def test_errors(roles, says):
     with pytest.raises(UsageError, match=says):
         from_mapping(DATABASES | {"roles": roles})
+
+
+def parsed(settings):
+    return Declared.parse(agent_config.data(from_mapping(settings, say=lambda line: None)))
+
+
+def test_none_gives_no_database_and_reaches_no_agent_as_a_level():
+    roles = {"report": {"access": {"shop": "none"}}, "two": {"twin_of": "report"}, "plain": {}}
+    found = parsed(DATABASES | {"roles": roles}).roles
+    assert (found["report"].access, found["report"].databases, found["two"].databases) == ({}, (), ())
+    assert [name for name, role in found.items() if role.names_no_database] == ["plain"]
+
+
+def test_exclusions_reach_the_agents():
+    shop = {"private_schemas": ["Admin"], "private_tables": ["public.pay roll"]}
+    found = parsed({"databases": {"shop": shop}}).databases["shop"]
+    assert (found.private_schemas, found.private_tables) == (("Admin",), ("public.pay roll",))
+
+
+@pytest.mark.parametrize("name", ["salaries", "public.*", 'public."Pay"', "public.", "public." + "x" * 64])
+def test_an_exclusion_that_cannot_match_is_refused(name):
+    with pytest.raises(UsageError, match=r"private_tables\.0 .* such as public\.salaries"):
+        from_mapping({"databases": {"shop": {"private_tables": [name]}}})
+
+
+@pytest.mark.parametrize(
+    ("roles", "says"),
+    [
+        ({"shop": {"namespaces": ["web"]}}, "without privileges .*the owner of the database shop is app"),
+        ({"payrol": {"namespaces": ["web"]}}, "without privileges .*did you mean payroll"),
+        ({"report": {}}, "may connect to every database; .*`none`"),
+        ({"report": {"in": ["pg_write_all_data"], "access": {"shop": "read"}}}, "can write as a member"),
+        (
+            {"etl": {"access": {"shop": "write"}}, "report": {"in": ["etl"], "access": {"shop": "read"}}},
+            "report can write as a member of etl",
+        ),
+        ({"app": {"namespaces": [f"n{n}" for n in range(100)]}, "two": {"twin_of": "app"}}, ""),
+        ({"report": {"in": ["payroll"], "access": {"shop": "read"}}}, ""),
+        ({"report": {"in": ["app"], "access": {"shop": "write"}}}, ""),
+        ({"report": {"databases": ["shop"]}, "watcher": {"in": ["pg_monitor"]}}, ""),
+    ],
+)
+def test_warnings(roles, says):
+    lines = []
+    from_mapping({"databases": {"shop": {"owner": "app"}, "payroll": {}}, "roles": roles}, say=lines.append)
+    found = [line for line in lines if line.startswith("roles.")]
+    assert [bool(re.search(says, line)) for line in found] == ([True] if says else [])
