@@ -11,7 +11,7 @@ from chaos.targets.kind import KindTarget
 from cluster.deploy import APPLY
 from cluster.manifests import folder
 from cluster.settings import Settings
-from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
+from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import wait_healthy
 
 DIST = Path(__file__).parent.parent / "dist"
@@ -29,6 +29,14 @@ def test_the_api_server_accepts_dist(settings: Settings, kubectl: Kubectl) -> No
     assert {line.rsplit(" ", 1)[-1] for line in lines} == {"run)"}
     kinds = {line.split("/")[0].split(".")[0] for line in lines}
     assert kinds >= {"namespace", "statefulset", "deployment", "service", "poddisruptionbudget", "job"}
+
+
+@pytest.mark.parametrize("name", ["configmap/ha", "statefulset/postgres"])
+def test_the_installed_policies_deny_shrinking_to_one_instance(
+    target: KindTarget, kubectl: Kubectl, name: str
+) -> None:
+    with pytest.raises(Refused, match="cannot shrink to one instance"):
+        kubectl("label", name, "kube-flask/nodes=1", "--overwrite", "--dry-run=server")
 
 
 def versions(kubectl: Kubectl, applied_from: Path) -> dict[str, tuple[Any, ...]]:

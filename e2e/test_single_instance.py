@@ -120,3 +120,5 @@ def test_one_instance_serves_restarts_and_grows_to_three(single: OtherDeployment
     with pytest.raises(Refused, match="cannot shrink to one instance"):
         single.apply(ONE, *SETS)
     assert single("get", "statefulset/postgres", "--output=jsonpath={.spec.replicas}") == "3"
+    config = json.loads(single("get", "configmap/ha", r"--output=jsonpath={.data.ha\.json}"))
+    assert len(config["members"]) == 3

@@ -47,7 +47,7 @@ def add_namespace_deletion_policy(chart: Construct, settings: Settings) -> None:
         settings,
         NAME,
         rules=[rule("", ["namespaces"], "DELETE"), of_webhook],
-        namespace_as_params=True,
+        params="Namespace",
         expression=f"({_is_annotated('oldObject')}) || (params != null && {_is_annotated('params')})",
         message=f"request.kind.kind == 'Namespace' ? '{_refusal(settings)}' : "
         "'it stays, to protect the namespace from a second kubectl delete -f'",

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Literal
 
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.metadata import platform_annotation, recommended_labels
+from synth.constructs.metadata import platform_annotation, recommended_labels, selector
 from synth.settings import Settings
 
 __all__ = ["add_policy", "cluster_metadata", "rule"]
@@ -51,12 +52,15 @@ def add_policy(
     only_if: Mapping[str, str] | None = None,
     variables: Mapping[str, str] | None = None,
     failure_policy: str = "Fail",
-    namespace_as_params: bool = False,
+    params: Literal["Namespace", "Pod"] | None = None,
 ) -> None:
     """Add a policy that denies a request with `message` unless `expression` is true, and its binding.
 
-    `expression`, `message` and the values of `only_if` and `variables` are CEL. With `namespace_as_params`, they can
-    read the Namespace as `params`, also in a request for a cluster-scoped object. Without the Namespace all is allowed.
+    `expression`, `message` and the values of `only_if` and `variables` are CEL. They can read `params`: the Namespace,
+    also in a request for a cluster-scoped object, or each voting instance's Pod in turn. Without one, all is allowed.
+
+    Only kinds that the API server always watches are safe as parameters. Its cache of any other built-in kind freezes
+    when the last binding is deleted (kubernetes/kubernetes#130887), so a reinstall would be judged by stale objects.
     """
     meta = cluster_metadata(settings, name)
     name = str(meta.name)
@@ -67,7 +71,7 @@ def add_policy(
         metadata=meta,
         spec=k8s.ValidatingAdmissionPolicySpec(
             failure_policy=failure_policy,
-            param_kind=k8s.ParamKind(api_version="v1", kind="Namespace") if namespace_as_params else None,
+            param_kind=k8s.ParamKind(api_version="v1", kind=params) if params else None,
             match_constraints=k8s.MatchResources(object_selector=objects, resource_rules=list(rules)),
             match_conditions=conditions or None,
             variables=[k8s.Variable(name=each, expression=text) for each, text in (variables or {}).items()]
@@ -76,15 +80,21 @@ def add_policy(
         ),
     )
     our_namespace = k8s.LabelSelector(match_labels={"kubernetes.io/metadata.name": settings.namespace})
-    params = k8s.ParamRef(name=settings.namespace, parameter_not_found_action="Allow")
     k8s.KubeValidatingAdmissionPolicyBinding(
         chart,
         f"{name}-binding",
         metadata=meta,
         spec=k8s.ValidatingAdmissionPolicyBindingSpec(
             policy_name=name,
-            param_ref=params if namespace_as_params else None,
+            param_ref=_param_ref(settings, params) if params else None,
             validation_actions=["Deny"],
             match_resources=k8s.MatchResources(namespace_selector=our_namespace),
         ),
     )
+
+
+def _param_ref(settings: Settings, kind: str) -> k8s.ParamRef:
+    if kind == "Namespace":
+        return k8s.ParamRef(name=settings.namespace, parameter_not_found_action="Allow")
+    instances = selector("postgres", settings.part_of)
+    return k8s.ParamRef(namespace=settings.namespace, selector=instances, parameter_not_found_action="Allow")
