@@ -1,13 +1,14 @@
 """Finds what an apply would create, change and restart, from the API server's dry run."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from cluster.install import objects
 from cluster.install.objects import WORKLOADS, Key, Object
 from cluster.kubectl import Kubectl
+from synth.settings import versions
 
 __all__ = ["Changes", "compare", "preview"]
 
@@ -18,6 +19,10 @@ EFFECTS = {
     "pgpool": "one at a time, which disconnects their clients",
 }
 """What replacing a component's pods means for clients."""
+REPOSITORY = ("kind", "host", "bucket", "path")
+"""The keys of ha.json that locate the backup repository."""
+KINDS_FIRST = (*WORKLOADS, "Service", "NetworkPolicy", "ConfigMap")
+"""The kinds whose change a client can notice."""
 
 
 @dataclass(frozen=True)
@@ -29,6 +34,8 @@ class Changes:
     restarted: list[str]
     left: list[str]
     """The objects of the previous manifests that the new ones lack. `kubectl apply` deletes nothing."""
+    warnings: list[str]
+    """The changes that take pods, access or backups away, or that expose the database."""
 
     def __str__(self) -> str:
         if not self.created and not self.changed:
@@ -37,10 +44,13 @@ class Changes:
         return f"{len(self.created)} to create, {len(self.changed)} to change, {restarts}"
 
     def lines(self) -> list[str]:
-        """Return the details."""
-        groups = {"create": self.created, "change": self.changed, "no longer used, not deleted": self.left}
-        lines = [f"{title}: {', '.join(names)}" for title, names in groups.items() if names]
-        return [*lines, *(f"restart: {one}" for one in self.restarted)]
+        """Return the details, beginning with what can hurt."""
+        groups = {"no longer used, not deleted": self.left, "change": self.changed, "create": self.created}
+        return [
+            *(f"warning: {one}" for one in self.warnings),
+            *(f"restart: {one}" for one in self.restarted),
+            *(f"{title}: {line}" for title, names in groups.items() for line in _by_kind(names)),
+        ]
 
 
 def preview(kubectl: Kubectl, wanted: Sequence[Object]) -> Changes:
@@ -74,7 +84,41 @@ def compare(wanted: Sequence[Object], live: Mapping[Key, Object], after: Mapping
         changed=[_change(live[one], after[one]) for one in changed],
         restarted=restarted,
         left=[one for one in listed if one not in map(str, keys)],
+        warnings=[line for one in changed for line in _warnings(live[one], after[one])],
     )
+
+
+def _by_kind(names: Sequence[str]) -> list[str]:
+    """Return one line for each kind among names of the form `Kind/name`."""
+    kinds: dict[str, list[str]] = {kind: [] for kind in KINDS_FIRST}
+    for name in names:
+        kinds.setdefault(name.partition("/")[0], []).append(name)
+    return [", ".join(of_kind) for of_kind in kinds.values() if of_kind]
+
+
+def _warnings(before: Object, after: Object) -> Iterator[str]:
+    key, old, new = objects.key(before), before.get("spec", {}), after.get("spec", {})
+    if key.kind in WORKLOADS and new["replicas"] < old["replicas"]:
+        yield f"{key} goes from {old['replicas']} to {new['replicas']} pods"
+    if key.kind == "Service" and old["type"] != new["type"]:
+        yield f"{key} changes from {old['type']} to {new['type']}, which changes who can reach it"
+    if key.kind == "NetworkPolicy" and old != new:
+        yield f"{key} admits other connections than before"
+    if key.kind == "ConfigMap":
+        yield from _config_warnings(
+            *(json.loads(one.get("data", {}).get("ha.json", "{}")) for one in (before, after))
+        )
+
+
+def _config_warnings(old: Object, new: Object) -> Iterator[str]:
+    """Warn of settings that are right only at certain times, so that no admission policy can deny them."""
+    had, wants = (one.get("postgres_version", versions.DEFAULT) for one in (old, new))
+    if wants < had:
+        yield f"postgres.version goes from {had} to {wants}; no instance starts on data that `ha upgrade` has upgraded"
+    if "backup" in old and "backup" not in new:
+        yield "backups and WAL archiving stop"
+    elif "backup" in old and any(old["backup"].get(one) != new["backup"].get(one) for one in REPOSITORY):
+        yield "backups go to another repository, which lacks the existing ones"
 
 
 def _content(one: Object) -> dict[str, Any]:

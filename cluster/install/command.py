@@ -105,6 +105,7 @@ class Deployment:
                 "correct the problems above, and run the same command again",
                 has_explained=True,
             )
+        self.wanted = preflight.applicable(facts, self.platform, self.wanted)
         nodes = preflight.eligible_nodes(facts.nodes or (), self.platform.postgres.pods)
         self.node_architectures = {node["status"]["nodeInfo"]["architecture"] for node in nodes}
         return f"Kubernetes {facts.version}" + (f", nodes for PostgreSQL: {len(nodes)}" if nodes else "")

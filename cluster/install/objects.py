@@ -52,4 +52,4 @@ def send(kubectl: Kubectl, objects: Iterable[Object], *command: str) -> list[Obj
 
 def live(kubectl: Kubectl, objects: Iterable[Object]) -> dict[Key, Object]:
     """Return the current state of those objects that exist. Raises KubectlError."""
-    return by_key(send(kubectl, objects, "get", "--ignore-not-found"))
+    return by_key(send(kubectl, objects, "get", "--ignore-not-found", "--show-managed-fields"))

@@ -6,16 +6,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from cluster import manifests
-from cluster.deploy import size_change_error
-from cluster.install import objects
+from cluster.install import immutable, objects, ownership
 from cluster.install.objects import Key, Object
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.diagnosis import Problem
-from cluster.volumes import number
 from synth.settings import Pods, Settings, Toleration
 
-__all__ = ["Facts", "eligible_nodes", "inspect", "problems"]
+__all__ = ["Facts", "applicable", "eligible_nodes", "inspect", "problems"]
 
 OLDEST, NEWEST = 33, 37
 """The minor versions of Kubernetes that the manual names."""
@@ -38,6 +35,8 @@ class Facts:
     """The existing objects of the manifests."""
     absent: Sequence[Key]
     """The namespaces and Secrets that the user must create, and has not."""
+    copy_roles: Sequence[Key] = ()
+    """The installation's existing Roles for copying a Secret, in any namespace."""
 
 
 def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> Facts:
@@ -49,18 +48,36 @@ def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> F
         _list(kubectl, kind) for kind in ("nodes", "storageclasses", "persistentvolumes")
     )
     absent = [one for one in _prerequisites(settings, wanted) if _is_absent(kubectl, one)]
-    return Facts(version, nodes, classes, volumes, denied, objects.live(kubectl, readable), absent)
+    live = objects.live(kubectl, readable)
+    return Facts(version, nodes, classes, volumes, denied, live, absent, _copy_roles(kubectl, settings, live))
+
+
+def applicable(facts: Facts, settings: Settings, wanted: Sequence[Object]) -> list[Object]:
+    """Return the objects to apply, without those in the namespaces of applications that are gone."""
+    gone = _gone(facts, settings, wanted)
+    return [
+        ownership.with_foreign_metadata(one, facts.live.get(key))
+        for key, one in objects.by_key(wanted).items()
+        if key.namespace not in gone
+    ]
 
 
 def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl: str) -> list[Problem]:
     """Return what prevents the deployment, and notes on what may delay it. `kubectl` selects the cluster."""
+    gone, applied = _gone(facts, settings, wanted), applicable(facts, settings, wanted)
+    foreign = ownership.foreign(applied, facts.live)
+    own = {key: one for key, one in facts.live.items() if key not in foreign}
+    absent = [one for one in facts.absent if one.kind != "Namespace" or one.name not in gone]
     found = [
         _version(facts.version),
-        _rights(facts, wanted),
+        _rights(facts, applied),
+        _taken(foreign, settings),
+        *immutable.problems(applied, own),
         _nodes(facts.nodes, settings),
-        _size(facts, wanted),
-        *(_storage(facts, one) for one in wanted if objects.key(one) not in facts.live),
-        *(_missing(one, settings, facts, kubectl) for one in facts.absent),
+        *(_storage(facts, one) for one in applied if objects.key(one) not in facts.live),
+        *(_missing(one, settings, facts, kubectl) for one in absent),
+        *map(_skipped, gone),
+        *_leftovers(facts, settings, wanted, kubectl),
     ]
     lists = {"nodes": facts.nodes, "StorageClasses": facts.classes}
     if unknown := " and ".join(name for name, items in lists.items() if items is None):
@@ -122,12 +139,51 @@ def _nodes(nodes: Sequence[Object] | None, settings: Settings) -> Problem | None
     )
 
 
-def _size(facts: Facts, wanted: Sequence[Object]) -> Problem | None:
-    now, new = manifests.postgres_size(facts.live.values()), manifests.postgres_size(wanted)
-    if not (message := size_change_error(now, new)):
+def _taken(foreign: Sequence[Key], settings: Settings) -> Problem | None:
+    if not foreign:
         return None
-    larger = f"run kube-flask grow {new} first, or " if number(new) > number(now) else ""
-    return Problem(message, f"{larger}set storage.size to {now}")
+    names = ", ".join(f"{one}" + (f" in {one.namespace}" if one.namespace else "") for one in foreign)
+    return Problem(
+        f"the manifests would overwrite objects that do not belong to this installation: {names}",
+        "set another namespace, or the setting name, which prefixes every object; "
+        f"to have an object overwritten, give it the label {ownership.PART_OF}={settings.part_of}",
+    )
+
+
+def _gone(facts: Facts, settings: Settings, wanted: Sequence[Object]) -> list[str]:
+    """Return the applications' namespaces that must not block changes to an existing installation.
+
+    A user with rights in single namespaces sees a deleted one only as a refusal.
+    """
+    if _config_map(settings) not in facts.live:
+        return []
+    unusable = {one.name for one in facts.absent if one.kind == "Namespace"}
+    unusable |= {namespace for verb, _, namespace in facts.denied if verb == "get"}
+    return sorted(({objects.key(one).namespace for one in wanted} - {"", settings.namespace}) & unusable)
+
+
+def _skipped(namespace: str) -> Problem:
+    return Problem(
+        f"the namespace {namespace} is gone or closed to you, so its Roles for copying Secrets are not applied",
+        "remove it from roles.NAME.namespaces, or create it and deploy again",
+        is_note=True,
+    )
+
+
+def _leftovers(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl: str) -> list[Problem]:
+    """Report each namespace that keeps a valid password although the settings no longer name it."""
+    keys = objects.by_key(wanted)
+    return [
+        Problem(
+            f"the settings no longer name the namespace {one.namespace}, which keeps its copy of the Secret "
+            + one.name.removeprefix(f"{settings.namespace}."),
+            "delete the Role, which also deletes the copy",
+            f"{kubectl} -n {one.namespace} delete role,rolebinding {one.name}",
+            is_note=True,
+        )
+        for one in facts.copy_roles
+        if one not in keys and one.namespace != settings.namespace
+    ]
 
 
 def _storage(facts: Facts, new: Object) -> Problem | None:
@@ -174,15 +230,33 @@ def _prerequisites(settings: Settings, wanted: Sequence[Object]) -> list[Key]:
 
 
 def _is_absent(kubectl: Kubectl, one: Key) -> bool:
-    """Return whether the object is known to be missing. Only its name is printed, never a Secret's data."""
+    """Return whether the object is known to be missing or terminating. A Secret's data is never printed."""
     scope = [f"--namespace={one.namespace}"] if one.namespace else []
-    return (
-        _if_allowed(kubectl, "get", one.kind, one.name, *scope, "--ignore-not-found", "--output=name") == ""
-    )
+    output = "--output=jsonpath={.kind} {.status.phase}"
+    found = _if_allowed(kubectl, "get", one.kind, one.name, *scope, "--ignore-not-found", output)
+    return found is not None and found.strip() in ("", "Namespace Terminating")
 
 
-def _list(kubectl: Kubectl, kind: str) -> list[Object] | None:
-    output = _if_allowed(kubectl, "get", kind, "--output=json")
+def _config_map(settings: Settings) -> Key:
+    return Key("ConfigMap", settings.named("ha"), settings.namespace)
+
+
+def _copy_roles(kubectl: Kubectl, settings: Settings, live: Mapping[Key, Object]) -> list[Key]:
+    """List the Roles in all namespaces. Without that right, take them from the settings that were last applied."""
+    prefix = f"{settings.namespace}."
+    labels = f"--selector={ownership.PART_OF}={settings.part_of},app.kubernetes.io/name=secret-copies"
+    if (listed := _list(kubectl, "roles", "--all-namespaces", labels)) is not None:
+        return [one for one in map(objects.key, listed) if one.name.startswith(prefix)]
+    applied = json.loads(live.get(_config_map(settings), {}).get("data", {}).get("databases.json", "{}"))
+    return [
+        Key("Role", prefix + role["secret"], namespace)
+        for role in applied.get("roles", {}).values()
+        for namespace in role.get("namespaces", ())
+    ]
+
+
+def _list(kubectl: Kubectl, kind: str, *options: str) -> list[Object] | None:
+    output = _if_allowed(kubectl, "get", kind, *options, "--output=json")
     return None if output is None else list(json.loads(output)["items"])
 
 

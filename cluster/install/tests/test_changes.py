@@ -45,9 +45,50 @@ def test_scaling_restarts_nothing():
 
 
 def test_another_pod_template_restarts_the_pods():
-    summary, _, restart = changes([postgres()], [postgres("b")])
+    summary, restart, _ = changes([postgres()], [postgres("b")])
     assert summary.endswith("1 to change, pods restart")
     assert restart.startswith("restart: the pods of StatefulSet/postgres, one at a time")
+
+
+def test_what_can_hurt_comes_first_and_each_kind_has_its_line():
+    new = [
+        {"kind": kind, "metadata": {"name": name}}
+        for kind, name in map(str.split, ("Role a", "Service b", "Role c"))
+    ]
+    assert changes([postgres(replicas=5)], [*new, postgres("b")])[1:] == [
+        "warning: StatefulSet/postgres goes from 5 to 3 pods",
+        "restart: the pods of StatefulSet/postgres, one at a time, with a switchover",
+        "change: StatefulSet/postgres (from 5 to 3 pods)",
+        "create: Service/b",
+        "create: Role/a, Role/c",
+    ]
+
+
+def agent_config(**values):
+    return {"kind": "ConfigMap", "metadata": {"name": "ha"}, "data": {"ha.json": json.dumps(values)}}
+
+
+def with_spec(kind, **spec):
+    return {"kind": kind, "metadata": {"name": "a"}, "spec": spec}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "words"),
+    [
+        (agent_config(postgres_version=18), agent_config(), "from 18 to 17"),
+        (agent_config(), agent_config(postgres_version=18), None),
+        (agent_config(backup={"bucket": "a"}), agent_config(), "archiving stop"),
+        (agent_config(backup={"bucket": "a"}), agent_config(backup={"bucket": "b"}), "another repository"),
+        (agent_config(backup={"keep_d": 1}), agent_config(backup={"keep_d": 2}), None),
+        (agent_config(), agent_config(backup={"bucket": "a"}), None),
+        (with_spec("Service", type="ClusterIP"), with_spec("Service", type="NodePort"), "to NodePort"),
+        (with_spec("Service", type="ClusterIP"), with_spec("Service", type="ClusterIP", ports=[1]), None),
+        (with_spec("NetworkPolicy", ingress=[1]), with_spec("NetworkPolicy"), "other connections"),
+    ],
+)
+def test_warnings(before, after, words):
+    found = compare([after], by_key([before]), by_key([after])).warnings
+    assert [words in one for one in found] == ([True] if words else [])
 
 
 def test_objects_that_the_manifests_lost_are_named():
@@ -57,7 +98,7 @@ def test_objects_that_the_manifests_lost_are_named():
     ]
     config = {"kind": "ConfigMap", "metadata": {"name": "ha"}}
     before = {**config, "data": {"inventory.json": json.dumps(listed)}}
-    assert changes([before], [config])[-1] == "no longer used, not deleted: Service/todo"
+    assert changes([before], [config])[1] == "no longer used, not deleted: Service/todo"
 
 
 @pytest.mark.parametrize(

@@ -1,17 +1,19 @@
 """What `deploy` refuses or notes about a cluster, for the committed manifests."""
 
+from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from cluster.install.objects import Key, by_key
-from cluster.install.preflight import DEFAULT_CLASS, Facts, _review, eligible_nodes, problems
+from cluster.install.preflight import DEFAULT_CLASS, Facts, _review, applicable, eligible_nodes, problems
 from cluster.manifests import documents
 from synth.settings import Pods, Settings
 from synth.settings.load import load
 
 WANTED = documents(Path(__file__).parents[3] / "dist")
+POSTGRES = Key("StatefulSet", "postgres", "kube-flask")
 
 
 def node(labels=None, **taint):
@@ -22,11 +24,21 @@ def storage_class(name, default="false"):
     return {"metadata": {"name": name, "annotations": {DEFAULT_CLASS: default}}}
 
 
-def resized(size):
-    claims = [{"spec": {"resources": {"requests": {"storage": size}}}}]
+def resized(size, **claim):
+    claims = [{"spec": {"resources": {"requests": {"storage": size}}, **claim}}]
     live = by_key(WANTED)
-    key = Key("StatefulSet", "postgres", "kube-flask")
-    return live | {key: {**live[key], "spec": {"volumeClaimTemplates": claims}}}
+    return live | {POSTGRES: {**live[POSTGRES], "spec": {"volumeClaimTemplates": claims}}}
+
+
+def instances(number, ready=0):
+    live = by_key(deepcopy(WANTED))
+    live[POSTGRES]["metadata"]["labels"]["kube-flask/nodes"] = str(number)
+    live[POSTGRES]["status"] = {"readyReplicas": ready}
+    return live
+
+
+def foreign(kind):
+    return by_key([{"kind": kind, "metadata": {"name": "postgres", "namespace": "kube-flask"}, "spec": {}}])
 
 
 GOOD = Facts("v1.34.3-eks-1", [node()] * 3, [storage_class("a", "true")], [], frozenset(), {}, [])
@@ -62,6 +74,9 @@ def test_a_suitable_cluster_has_no_problem(changes):
         ({"denied": {("patch", "Role", "kube-flask")}}, "admin in the namespace kube-flask", False),
         ({"live": resized("5Gi")}, "kube-flask grow 10Gi", False),
         ({"live": resized("20Gi")}, "set storage.size to 20Gi", False),
+        ({"live": resized("10Gi", storageClassName="fast")}, "storage.class_name back to fast", False),
+        ({"live": foreign("Service")}, "Service/postgres in kube-flask", False),
+        ({"live": foreign("StatefulSet")}, "StatefulSet/postgres in kube-flask", False),
         ({"absent": [Key("Namespace", "web")]}, "kubectl create namespace web", False),
     ],
 )
@@ -69,6 +84,48 @@ def test_each_problem_is_reported_once(changes, words, is_note):
     [found] = problems(replace(GOOD, **changes), Settings(), WANTED, "kubectl")
     assert words in f"{found.what} {found.remedy} {found.command}"
     assert found.is_note is is_note
+
+
+@pytest.mark.parametrize(
+    ("had", "ready", "wants", "is_refused"),
+    [
+        (3, 3, 1, True),
+        (3, 2, 1, True),
+        (5, 5, 1, True),
+        (3, 1, 1, False),
+        (3, 0, 1, False),
+        (1, 1, 1, False),
+        (1, 1, 3, False),
+        (5, 5, 3, False),
+    ],
+)
+def test_a_serving_cluster_cannot_shrink_to_one_instance(had, ready, wants, is_refused):
+    facts = replace(GOOD, live=instances(had, ready))
+    found = problems(facts, Settings(), list(instances(wants).values()), "k")
+    assert [f"postgres.nodes back to {had}" in one.remedy for one in found] == [True] * is_refused
+
+
+def copy_role(namespace):
+    return {"kind": "Role", "metadata": {"name": "kube-flask.db-shop", "namespace": namespace}}
+
+
+@pytest.mark.parametrize(
+    "sign", [{"absent": [Key("Namespace", "web")]}, {"denied": {("get", "Role", "web")}}]
+)
+@pytest.mark.parametrize("is_installed", [True, False])
+def test_a_deleted_application_namespace_blocks_only_the_first_installation(sign, is_installed):
+    wanted = [*WANTED, copy_role("web"), copy_role("other")]
+    facts = replace(GOOD, live=by_key(WANTED) if is_installed else {}, **sign)
+    [found] = problems(facts, Settings(), wanted, "k")
+    assert found.is_note is is_installed
+    left_out = by_key(wanted).keys() - by_key(applicable(facts, Settings(), wanted)).keys()
+    assert [one.namespace for one in left_out] == ["web"] * is_installed
+
+
+def test_a_copy_in_a_namespace_that_left_the_settings_is_reported():
+    roles = list(by_key(map(copy_role, ("kube-flask", "web", "old"))))
+    [found] = problems(replace(GOOD, copy_roles=roles), Settings(), [*WANTED, copy_role("web")], "k")
+    assert (found.command, found.is_note) == ("k -n old delete role,rolebinding kube-flask.db-shop", True)
 
 
 @pytest.mark.parametrize(
