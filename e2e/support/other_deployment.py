@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -53,9 +54,9 @@ class OtherDeployment:
         self.synth(*sets)
         self("apply", "--server-side", self.files)
 
-    def deploy(self, *sets: str) -> subprocess.CompletedProcess[str]:
+    def deploy(self, *sets: str, options: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
         """Run `kube-flask deploy`, which also waits until the deployment is ready."""
-        return self._kube_flask("deploy", "--no-build", *self._options(sets))
+        return self._kube_flask("deploy", "--no-build", *options, *self._options(sets))
 
     def status(self) -> subprocess.CompletedProcess[str]:
         """Run `kube-flask status` with the options for any cluster."""

@@ -1,0 +1,125 @@
+"""The admission policies and `kube-flask deploy` refuse what would do harm, and admit the changes beside it.
+
+No pod runs: none can be scheduled, and the tests write the status that a kubelet would.
+"""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from chaos.deadlines import DEADLINES
+from cluster.settings import Settings
+from e2e.clients.declared import namespace
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.other_deployment import OtherDeployment
+from e2e.support.waiting import eventually
+
+pytestmark = pytest.mark.full
+
+NAMESPACE, WEB = "wrong-settings", "wrong-settings-web"
+BASE = ("postgres.pods.node_selector.pool=none", "pgpool.pods.node_selector.pool=none", "databases.shop=")
+EAST = ("backup.kind=gcs", "backup.bucket=acme", "site.first=east", "site.name=east")
+GUARDED = ("configmap/ha", "statefulset/postgres")
+GUARDS = "validatingwebhookconfigurations,validatingadmissionpolicies,validatingadmissionpolicybindings"
+ENFORCE = "pod-security.kubernetes.io/enforce"
+
+
+@pytest.fixture
+def other(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[OtherDeployment]:
+    deployment = OtherDeployment(settings, kubectl, tmp_path, NAMESPACE)
+    with namespace(kubectl, NAMESPACE):
+        yield deployment
+        kubectl("annotate", "namespace", NAMESPACE, "kube-flask/volumes=delete")
+        kubectl("delete", GUARDS, f"--selector=app.kubernetes.io/instance={NAMESPACE}")
+
+
+def set_ready(other: OtherDeployment, *ordinals: int) -> None:
+    for ordinal in range(3):
+        condition = {"type": "Ready", "status": str(ordinal in ordinals)}
+        patch = json.dumps({"status": {"phase": "Running", "conditions": [condition]}})
+        other("wait", "--for=create", f"pod/postgres-{ordinal}")
+        other("patch", f"pod/postgres-{ordinal}", "--subresource=status", f"--patch={patch}")
+
+
+def expect(other: OtherDeployment, refusal: str | None) -> None:
+    """Wait until both guarded objects are refused with these words, or all is admitted: policies load in a second."""
+
+    def errors() -> str:
+        try:
+            other("apply", "--server-side", "--dry-run=server", f"--filename={workloads}")
+        except Refused as refused:
+            return refused.stderr
+        return ""
+
+    workloads = other.folder / other.out / "0002-postgres.k8s.yaml"
+    eventually(
+        errors, lambda text: text.count(refusal) == 2 if refusal else not text, within=DEADLINES.service
+    )
+
+
+def test_the_policies_refuse_only_what_would_stop_a_serving_cluster(other: OtherDeployment) -> None:
+    other.apply(*BASE, *EAST)
+    set_ready(other, 0, 1, 2)
+    for sets, refusal in (
+        ((*EAST, "postgres.nodes=5"), None),
+        ((), None),
+        ((*EAST, "site.name=west"), "set site.name back to east"),
+        ((*EAST, "cluster_domain=corp.internal"), "set cluster_domain back"),
+    ):
+        other.synth(*BASE, *sets)
+        expect(other, refusal)
+    other("annotate", *GUARDED, "kube-flask/cluster-domain-")
+    expect(other, None)
+
+    other.synth(*BASE, *EAST, "postgres.nodes=1")
+    for ready in ((0, 1, 2), (0,), (2,), ()):
+        set_ready(other, *ready)
+        expect(other, "cannot shrink to one instance" if 2 in ready else None)
+
+
+def deploy(other: OtherDeployment, *sets: str, applies: bool) -> str:
+    """Run `deploy`, which fails in any case because no pod starts, and return its output."""
+    done = other.deploy(*BASE, *sets, options=["--timeout=1"])
+    output = " ".join((done.stdout + done.stderr).split())
+    assert ("still waiting" if applies else "nothing was applied") in output
+    return output
+
+
+@pytest.mark.parametrize(
+    "apply", [("apply",), ("apply", "--server-side")], ids=["client-side", "server-side"]
+)
+def test_deploy_spares_what_belongs_to_others(other: OtherDeployment, apply: tuple[str, ...]) -> None:
+    team = other.folder / "team.json"
+    items = [
+        {
+            "apiVersion": "v1",
+            "kind": "Namespace",
+            "metadata": {"name": NAMESPACE, "labels": {ENFORCE: "restricted"}},
+        },
+        {
+            "apiVersion": "v1",
+            "kind": "Service",
+            "metadata": {"name": "postgres"},
+            "spec": {"clusterIP": "None"},
+        },
+    ]
+    team.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+    other(*apply, f"--filename={team}")
+    assert f"Service/postgres in {NAMESPACE}" in deploy(other, applies=False)
+    other("delete", "service/postgres")
+    for _ in range(2):
+        deploy(other, applies=True)
+        assert other.kubectl.get("namespace", NAMESPACE)["metadata"]["labels"][ENFORCE] == "restricted"
+
+
+def test_deploy_checks_the_size_and_the_other_namespaces_without_the_policies(other: OtherDeployment) -> None:
+    alone, copied = "cluster_scoped=false", f"roles.shop.namespaces={WEB}"
+    with namespace(other.kubectl, WEB):
+        deploy(other, alone, copied, applies=True)
+        assert f"-n {WEB} delete role,rolebinding {NAMESPACE}.db-shop" in deploy(other, alone, applies=True)
+    assert f"the namespace {WEB} is gone" in deploy(other, alone, copied, applies=True)
+    set_ready(other, 0, 1, 2)
+    other("wait", "statefulset/postgres", "--for=jsonpath={.status.readyReplicas}=3")
+    assert "cannot shrink to one instance" in deploy(other, alone, "postgres.nodes=1", applies=False)
