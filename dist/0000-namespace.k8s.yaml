@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -25,7 +25,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-postgres-nodes
 spec:
   failurePolicy: Fail
@@ -68,7 +68,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-postgres-nodes
 spec:
   matchResources:
@@ -90,7 +90,169 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-postgres-shrink
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - expression: has(oldObject.metadata.labels) && 'kube-flask/nodes' in oldObject.metadata.labels && oldObject.metadata.labels['kube-flask/nodes'] != '1' && object.metadata.?labels[?'kube-flask/nodes'].orValue('') == '1'
+      name: shrinks
+  matchConstraints:
+    objectSelector:
+      matchExpressions:
+        - key: kube-flask/nodes
+          operator: Exists
+      matchLabels:
+        app.kubernetes.io/part-of: kube-flask
+    resourceRules:
+      - apiGroups:
+          - apps
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - statefulsets
+        scope: "*"
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - configmaps
+        scope: "*"
+  paramKind:
+    apiVersion: v1
+    kind: Pod
+  validations:
+    - expression: "!(params != null && !has(params.metadata.deletionTimestamp) && params.?status.?conditions.orValue([]).exists(one, one.type == 'Ready' && one.status == 'True')) || params.metadata.name == 'postgres-0'"
+      messageExpression: "'a cluster cannot shrink to one instance: apply it with postgres.nodes ' + oldObject.metadata.labels['kube-flask/nodes'] + ' again, or restore a backup into a new installation'"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-postgres-shrink
+spec:
+  matchResources:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: kube-flask
+  paramRef:
+    namespace: kube-flask
+    parameterNotFoundAction: Allow
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: postgres
+        app.kubernetes.io/part-of: kube-flask
+  policyName: kube-flask-postgres-shrink
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-domain-and-site
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    objectSelector:
+      matchExpressions:
+        - key: kube-flask/nodes
+          operator: Exists
+      matchLabels:
+        app.kubernetes.io/part-of: kube-flask
+    resourceRules:
+      - apiGroups:
+          - apps
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - statefulsets
+        scope: "*"
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - configmaps
+        scope: "*"
+  paramKind:
+    apiVersion: v1
+    kind: Pod
+  validations:
+    - expression: "!(variables.domain || variables.site) || !(params != null && !has(params.metadata.deletionTimestamp) && params.?status.?conditions.orValue([]).exists(one, one.type == 'Ready' && one.status == 'True'))"
+      messageExpression: "variables.site ? 'the volumes belong to their site: set site.name back to ' + oldObject.metadata.?annotations[?'kube-flask/site'].orValue('') : 'the instances and their clients use host names in ' + oldObject.metadata.?annotations[?'kube-flask/cluster-domain'].orValue('') + ': set cluster_domain back to that; if it is wrong, run kubectl -n kube-flask annotate configmap/ha statefulset/postgres kube-flask/cluster-domain- and apply again'"
+  variables:
+    - expression: oldObject.metadata.?annotations[?'kube-flask/cluster-domain'].orValue('') != '' && object.metadata.?annotations[?'kube-flask/cluster-domain'].orValue('') != '' && oldObject.metadata.?annotations[?'kube-flask/cluster-domain'].orValue('') != object.metadata.?annotations[?'kube-flask/cluster-domain'].orValue('')
+      name: domain
+    - expression: oldObject.metadata.?annotations[?'kube-flask/site'].orValue('') != '' && object.metadata.?annotations[?'kube-flask/site'].orValue('') != '' && oldObject.metadata.?annotations[?'kube-flask/site'].orValue('') != object.metadata.?annotations[?'kube-flask/site'].orValue('')
+      name: site
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-domain-and-site
+spec:
+  matchResources:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: kube-flask
+  paramRef:
+    namespace: kube-flask
+    parameterNotFoundAction: Allow
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: postgres
+        app.kubernetes.io/part-of: kube-flask
+  policyName: kube-flask-domain-and-site
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-tls-mode
 spec:
   failurePolicy: Fail
@@ -138,7 +300,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-tls-mode
 spec:
   matchResources:
@@ -160,7 +322,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-postgres-scale
 spec:
   failurePolicy: Fail
@@ -193,7 +355,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-postgres-scale
 spec:
   matchResources:
@@ -215,7 +377,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-one-platform
 spec:
   failurePolicy: Fail
@@ -320,7 +482,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-one-platform
 spec:
   matchResources:
@@ -342,7 +504,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-keeps-data
 webhooks:
   - admissionReviewVersions:
@@ -383,7 +545,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-keeps-data
 spec:
   failurePolicy: Fail
@@ -427,7 +589,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-keeps-data
 spec:
   matchResources:
@@ -452,7 +614,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: primary-last
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: primary-last
   namespace: kube-flask
 rules:
@@ -479,7 +641,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: primary-last
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: primary-last
   namespace: kube-flask
 roleRef:
@@ -502,7 +664,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-primary-last
 spec:
   failurePolicy: Ignore
@@ -544,7 +706,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-primary-last
 spec:
   matchResources:
@@ -566,7 +728,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: rollouts-wait
   namespace: kube-flask
 rules:
@@ -594,7 +756,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: rollouts-wait
   namespace: kube-flask
 roleRef:
@@ -617,7 +779,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-rollouts-wait
 spec:
   failurePolicy: Ignore
@@ -659,7 +821,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-rollouts-wait
 spec:
   matchResources:
@@ -681,7 +843,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-agents-pod-status
 spec:
   failurePolicy: Fail
@@ -729,7 +891,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-agents-pod-status
 spec:
   matchResources:
@@ -751,7 +913,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-unreachable-pods
 spec:
   failurePolicy: Ignore
@@ -793,7 +955,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-unreachable-pods
 spec:
   matchResources:
@@ -815,7 +977,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: unreachable-pods
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: unreachable-pods
   namespace: kube-flask
 rules:
@@ -837,7 +999,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: unreachable-pods
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: unreachable-pods
   namespace: kube-flask
 roleRef:

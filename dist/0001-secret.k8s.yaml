@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: create-secret
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: create-secret
   namespace: kube-flask
 rules:
@@ -102,7 +102,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: create-secret
   namespace: kube-flask
 roleRef:
@@ -125,7 +125,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: create-secret
   namespace: kube-flask
 data:
@@ -478,8 +478,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
-  name: create-secret-f0ebfe9d34
+    app.kubernetes.io/version: 0.15.0
+  name: create-secret-5f69b26942
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -521,7 +521,7 @@ spec:
             - read-token
             - repmgr-password
             - todo-password
-          image: kube-flask/todo:0.14.0
+          image: kube-flask/todo:0.15.0
           imagePullPolicy: Never
           name: create-secret
           resources:
@@ -588,7 +588,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: certificates
   namespace: kube-flask
 ---
@@ -603,7 +603,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: certificates
   namespace: kube-flask
 rules:
@@ -637,8 +637,8 @@ rules:
   - apiGroups:
       - batch
     resourceNames:
-      - certificates-dcc8573cec
-      - certificates-652e381f2d
+      - certificates-bdb469b7a7
+      - certificates-00fdd6572b
     resources:
       - jobs
     verbs:
@@ -656,7 +656,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: certificates
   namespace: kube-flask
 roleRef:
@@ -679,8 +679,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
-  name: certificates-dcc8573cec
+    app.kubernetes.io/version: 0.15.0
+  name: certificates-bdb469b7a7
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -742,7 +742,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['batch.kubernetes.io/job-name']
-          image: kube-flask/postgres:0.14.0
+          image: kube-flask/postgres:0.15.0
           imagePullPolicy: Never
           name: certificates
           resources:
@@ -802,8 +802,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
-  name: certificates-652e381f2d
+    app.kubernetes.io/version: 0.15.0
+  name: certificates-00fdd6572b
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -865,7 +865,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['batch.kubernetes.io/job-name']
-          image: kube-flask/postgres:0.14.0
+          image: kube-flask/postgres:0.15.0
           imagePullPolicy: Never
           name: certificates
           resources:
@@ -925,7 +925,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: certificates
   namespace: kube-flask
 spec:
@@ -986,7 +986,7 @@ spec:
                 - "*.postgres-reader.kube-flask.svc"
                 - "*.postgres-reader.kube-flask"
                 - "*.postgres-reader"
-              image: kube-flask/postgres:0.14.0
+              image: kube-flask/postgres:0.15.0
               imagePullPolicy: Never
               name: certificates
               resources:

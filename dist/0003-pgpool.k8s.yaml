@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool
   namespace: kube-flask
 rules:
@@ -75,7 +75,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool
   namespace: kube-flask
 roleRef:
@@ -98,7 +98,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -131,7 +131,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool-peers
   namespace: kube-flask
 spec:
@@ -156,7 +156,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool-rw
   namespace: kube-flask
 spec:
@@ -186,7 +186,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool-ro
   namespace: kube-flask
 spec:
@@ -210,7 +210,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool-external
   namespace: kube-flask
 spec:
@@ -240,7 +240,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -262,7 +262,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -306,7 +306,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          image: kube-flask/pgpool:0.14.0
+          image: kube-flask/pgpool:0.15.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6
@@ -390,7 +390,7 @@ spec:
             - cp
             - /etc/hosts
             - /hosts/hosts
-          image: kube-flask/pgpool:0.14.0
+          image: kube-flask/pgpool:0.15.0
           imagePullPolicy: Never
           name: hosts
           resources:
