@@ -13,6 +13,7 @@ What differs from production:
 - Only the bucket uses TLS. Volumes and the bucket are in memory, so a kill loses nothing that was written.
 - WAL segments have 1 MB, and pauses and back-offs are shorter (scaled_down.py). The timeouts of failure detection and
   elections are unchanged. All programs have the same CPU priority. Backups are not block incremental.
+- The periodic tasks that guard against heavy queries, dead clients and corrupt pages do not run.
 - An unreachable bucket answers 403 at once, instead of timing out.
 - No backup gets a day old, so the step `expiry` runs `pgbackrest expire` with the primary's configuration.
 

@@ -33,6 +33,8 @@ SHORTER: dict[str, dict[str, object]] = {
     "ha.net.hosts_file": {"PERIOD_S": 3600.0},
     "ha.postgres.limits.disk_space": {"RESERVE_BYTES": (0, 0)},
 }
+UNUSED_TASKS = {"query_memory", "temp_files", "priority", "vanished", "presence", "analyze", "checksums"}
+"""The agent's periodic tasks that look after busy clients, Kubernetes and disks, none of which exist here."""
 
 
 def load() -> None:
@@ -54,6 +56,9 @@ def load() -> None:
             for module in modules:
                 if module.get(constant) is original:
                     module[constant] = value
+    task = sys.modules["ha.base.periodic"].PeriodicTask
+    once = task.once
+    task.once = lambda self: 3600.0 if self.name in UNUSED_TASKS else once(self)
 
 
 if __name__ == "__main__":

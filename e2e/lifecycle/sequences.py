@@ -45,7 +45,7 @@ NAMED = {
     "takeover-without-the-bucket": "outage:all:1 takeover:dead",
     "takeover-back-before-the-first-backup": "outage:backups:2 takeover takeover",
     "restart-with-unarchived-wal": "outage:all:2 write:burst restart",
-    "takeover-with-unarchived-wal": "outage:active:3 write:burst takeover:dead",
+    "takeover-with-unarchived-wal": "failover outage:active:3 write:burst takeover:dead",
 }
 
 

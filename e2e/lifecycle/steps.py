@@ -43,6 +43,7 @@ class Steps:
         self._world, self._steps = world, steps
         self._ledger = world.production.ledger
         self._snapshots: dict[int, Snapshot] = {}
+        self._taken_over_at = 0.0
         self.index = 0
         """The step that runs now, or len(steps) during the final checks."""
 
@@ -207,6 +208,9 @@ class Steps:
         installation.start()
         copy.ledger.require(world.read(copy, 2 * OUTAGE_S), name)
         world.write(copy, ends_segment=True)
+        # A rehearsal runs for a while. The other variants leave their first backup to meet the next step.
+        if variant == "restore" and not world.outage:
+            world.await_backup(installation)
         world.write(ends_segment=True)
 
     def rollback(self, variant: str) -> None:
@@ -275,20 +279,14 @@ class Steps:
     def takeover(self, variant: str) -> None:
         """Run `kube-flask site take-over`, which must work during an outage, and hold it to what it prints."""
         world, source, target = self._world, self._world.active, self._world.standby
-
-        def await_copies() -> None:
-            for pod in target.pods:
-                if not (status := pod.status().get("site") or {}).get("is_idle"):
-                    raise NotYet(f"{pod} does not replay the archive: {status}")
-
-        world.until("the standby site", await_copies, 6 * OUTAGE_S if world.outage == "backups" else OUTAGE_S)
+        archived_at = self._prepare_takeover()
         world.write()
         if variant == "dead":
             source.kill()
         began, before, output = time.time(), self._ledger.states[-1], list[str]()
 
         def take_over() -> Done:
-            done = world.site("take-over", f"--at={target.name}", typed=f"{target.name}\n" * 2)
+            done = world.site("take-over", f"--at={target.name}", typed=f"{target.name}\n")
             output.append(done.stdout)
             return done
 
@@ -297,10 +295,34 @@ class Steps:
             raise Violation(WRITES, "the takeover did not say which writes it keeps")
         world.production.installation, before.lingers = target, True
         world.new_lineages += 1
-        since = datetime.fromisoformat(promises[-1]).replace(tzinfo=UTC).timestamp()
-        self._expect_since(since, began, f"after a takeover with every commit up to {promises[-1]}")
+        promised = datetime.fromisoformat(promises[-1]).replace(tzinfo=UTC).timestamp()
+        if f"nothing that {source.name} has written since its takeover" in "".join(output):
+            promised = min(promised, self._taken_over_at)
+        self._taken_over_at = began
+        self._expect_since(
+            max(promised, archived_at), began, f"after a takeover with every commit up to {promises[-1]}"
+        )
         world.stranded[source] = world.stranded.get(source, Rows()) | (before.rows - self._ledger.rows)
         source.start()
+
+    def _prepare_takeover(self) -> float:
+        """Wait for the standby site's copies. Return a time up to which they can read all writes in the bucket, or 0."""
+        world = self._world
+
+        def followed() -> set[str]:
+            statuses = [pod.status().get("site") or {} for pod in world.standby.pods]
+            if not all(status.get("is_idle") for status in statuses):
+                raise NotYet(f"not all instances replay the archive: {statuses}")
+            return {status["copy"] for status in statuses}
+
+        lineages = world.until(
+            "the standby site", followed, OUTAGE_S * (6 if world.outage == "backups" else 1)
+        )
+        if world.outage:
+            return 0.0
+        world.archive()
+        written = world.until("the primary", world.primary)[1]["backup"]["lineage"]
+        return time.time() if lineages == {written} else 0.0
 
     def outage(self, variant: str) -> None:
         """Make the bucket refuse some requests, in place of those of an earlier outage."""
