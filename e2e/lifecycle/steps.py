@@ -25,6 +25,10 @@ BURST = 20
 PROMISE = re.compile(r"every commit up to (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)")
 CLUSTER = "kube-flask\n"
 """The answer to the confirmation prompts that ask for the cluster's name."""
+WITHOUT_COLUMN_VERSIONS = (
+    "UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '{pg_attver=%'"
+)
+"""PostgreSQL 18.6 rejects this option of 17.12, so `ha upgrade` would refuse (docs/how-to/major-upgrade.md)."""
 
 
 @dataclass(frozen=True)
@@ -266,6 +270,9 @@ class Steps:
         world.await_backup()
         world.await_standbys()
         world.new_lineages += 1
+        for database in ("postgres", "repmgr"):
+            psql = "psql", f"--dbname={database}", f"--command={WITHOUT_COLUMN_VERSIONS}"
+            world.insist("the preparation", lambda psql=psql: world.primary()[0].run(*psql))
         world.insist("ha upgrade", lambda: world.ha("upgrade", "--yes"))
 
     def switch(self, variant: str) -> None:
