@@ -4,7 +4,8 @@
    leaves behind still exist, in a lineage or in data that was set aside.
 2. Every backup that `ha backup`, `ha backups` or the status counts restores to the ledger's state at that time. From
    the oldest backup of the current lineage, the archive leads to the present.
-3. No copy changes its source, its standby site or their repository, and the source keeps its lineage.
+3. No copy changes its source, its standby site or their repository, or even connects to them. The source keeps its
+   lineage.
 4. If the status exits with 0, all of this is true. The rules above hold whatever the status says, so this adds that the
    standby site of a healthy pair has production's rows.
 """
@@ -16,14 +17,15 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 
-from e2e.lifecycle import bucket, judge
+from e2e.lifecycle import bucket, client, judge
 from e2e.lifecycle.installation import Installation, copy_tree
 from e2e.lifecycle.judge import Backup, Unreadable
-from e2e.lifecycle.ledger import BACKUPS, COPIES, STATUS, WRITES, Rows, Violation
+from e2e.lifecycle.ledger import BACKUPS, COPIES, OWNER, STATUS, WRITES, Rows, Violation
 from e2e.lifecycle.world import Database, NotYet, World, log
 
 LINEAGE = r"\d{8}-\d{6}-[0-9a-f]{4}"
 LABEL = r"\d{8}-\d{6}F(?:_\d{8}-\d{6}I)?"
+REGISTERED = "SELECT conninfo FROM repmgr.nodes"
 
 
 def after_step(world: World) -> None:
@@ -108,7 +110,7 @@ def _check_lineage(world: World, lineage: str) -> None:
     if lineage in world.lineages:
         return
     if not world.new_lineages:
-        raise Violation(COPIES, f"production has left {world.lineages[-1]} for {lineage} without a reason")
+        raise Violation(OWNER, f"{lineage} follows {world.lineages[-1]}")
     world.new_lineages -= 1
     world.lineages.append(lineage)
 
@@ -140,6 +142,10 @@ def _check_copies(world: World) -> None:
         followed = (pod.status().get("site") or {}).get("copy")
         if owners.get(followed, world.production) is not world.production:
             raise Violation(COPIES, f"{pod} follows {followed}, which is a copy's lineage")
+        # A clone inherits its source's passwords, and its addresses in repmgr's tables.
+        for copy in (one.installation for one in world.copies):
+            if f"connection received: host={copy.subnet}." in pod.log.read_text(errors="replace"):
+                raise Violation(COPIES, f"{copy.name} has connected to PostgreSQL at {pod}")
 
 
 def finish_copy(world: World) -> None:
@@ -148,7 +154,14 @@ def finish_copy(world: World) -> None:
     _check_copies(world)
     lineage = world.await_backup(copy.installation)
     copy.ledger.require(world.read(copy), copy.installation.name)
-    _check_copies(world)
+
+    def await_registration() -> None:
+        _check_copies(world)
+        registered = str(client.query(world.primary(copy.installation)[0].address, REGISTERED, "repmgr"))
+        if absent := [str(pod) for pod in copy.installation.pods if pod.host not in registered]:
+            raise NotYet(f"{', '.join(absent)} has not registered with repmgr")
+
+    world.until("the copy's instances", await_registration, pause_s=1.0)
     if _owners(world).get(lineage) is not copy:
         raise Violation(COPIES, f"{copy.installation.name} reports its source's lineage {lineage} as its own")
     copy.installation.kill()

@@ -19,13 +19,13 @@ CREATE TABLE public.ledger (name text PRIMARY KEY)
 """
 
 
-def query(address: str, statement: str) -> list[tuple[Any, ...]]:
+def query(address: str, statement: str, database: str = "postgres") -> list[tuple[Any, ...]]:
     """Run a statement. Raises psycopg2.Error, also after TIMEOUT_S.
 
     The session is asynchronous, because statement_timeout does not end a commit's wait for a standby.
     """
     deadline = time.monotonic() + TIMEOUT_S
-    login = {"user": "app", "password": "app", "dbname": "postgres", "sslmode": "disable"}
+    login = {"user": "app", "password": "app", "dbname": database, "sslmode": "disable"}
     with closing(psycopg2.connect(host=address, async_=True, **login)) as session:
         _finish(session, deadline)
         cursor = session.cursor()

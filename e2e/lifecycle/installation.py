@@ -105,11 +105,12 @@ class Pod:
         """Start the agent unless it runs."""
         if not self.pid:
             own_folder(self.volume)
-            with open(os.devnull, "rb") as nothing, open(self._log, "ab") as log:
+            with open(os.devnull, "rb") as nothing, open(self.log, "ab") as log:
                 self.pid = namespaces.fork_init(self._boot, nothing, log, log)
 
     @property
-    def _log(self) -> Path:
+    def log(self) -> Path:
+        """The file with the output of the agent and PostgreSQL."""
         return ROOT / "logs" / f"{self._installation.name}-{self.name}.log"
 
     def _boot(self) -> int:
@@ -163,7 +164,7 @@ class Pod:
     def status(self) -> dict[str, Any]:
         """Return the agent's status, or an empty dict. Raises Violation if the agent has crashed."""
         if self.pid and self.has_exited():
-            raise Violation(PROGRESS, f"the agent of {self} has exited: {self._log.read_text()[-300:]}")
+            raise Violation(PROGRESS, f"the agent of {self} has exited: {self.log.read_text()[-300:]}")
         return agent_status(self.address) if self.pid else {}
 
 
@@ -192,7 +193,7 @@ class Installation:
         self.config_map = {
             "ha.json": json.dumps(config),
             "databases.json": json.dumps({"databases": {}, "roles": {}}),
-            "parameters.json": "{}",
+            "parameters.json": json.dumps({"log_connections": "on"}),
         }
         hosts = ["127.0.0.1 localhost", f"{GATEWAY} {bucket.HOST} pgpool.{domain} pgpool-peers.{domain}"]
         hosts += [f"{pod.address} {pod.host} {pod.name}" for pod in self.pods]
@@ -204,6 +205,11 @@ class Installation:
         for name, text in files.items():
             (self.files / name).parent.mkdir(parents=True, exist_ok=True)
             (self.files / name).write_text(text)
+
+    def resolve(self, other: Installation) -> None:
+        """Make the pods of another namespace reachable by name, as they are in one Kubernetes cluster."""
+        with (self.files / "hosts").open("a") as hosts:
+            hosts.writelines(f"{pod.address} {pod.host}\n" for pod in other.pods)
 
     def create_account(self, uid: uuid.UUID) -> None:
         """Write the files of a ServiceAccount with this uid."""

@@ -10,6 +10,7 @@ Rows = frozenset[str]
 WRITES = "an acknowledged write is lost, or a discarded one is back"
 BACKUPS = "a listed backup does not restore"
 COPIES = "a copy has changed its source"
+OWNER = "production has left its lineage without a reason"
 STATUS = "the status reports success, but is wrong"
 PROGRESS = "an operation does not finish"
 

@@ -40,7 +40,7 @@ NAMED = {
     "snapshot-rollback": "backup rollback:0 backup",
     "rehearsal-beside-a-site": "copy:restore takeover",
     "rehearsal-with-the-standby-settings": "copy:standby switch",
-    "clone-beside-its-source": "copy:clone backup",
+    "clone-beside-its-source": "failover copy:clone backup",
     "takeover-with-an-unreadable-segment": "outage:segment:1 takeover",
     "takeover-without-the-bucket": "outage:all:1 takeover:dead",
     "takeover-back-before-the-first-backup": "outage:backups:2 takeover takeover",

@@ -209,6 +209,8 @@ class Steps:
             with source.frozen():
                 copy_tree(source.volumes, installation.volumes)
         world.copies.append(copy := Database(installation, deepcopy(self._ledger)))
+        installation.resolve(source)
+        source.resolve(installation)
         installation.start()
         copy.ledger.require(world.read(copy, 2 * OUTAGE_S), name)
         world.write(copy, ends_segment=True)
@@ -313,7 +315,7 @@ class Steps:
         source.start()
 
     def _prepare_takeover(self) -> float:
-        """Wait for the standby site's copies. Return a time up to which they can read all writes in the bucket, or 0."""
+        """Wait for the standby site's copies. Return a time up to which the bucket gives them all writes, or 0."""
         world = self._world
 
         def followed() -> set[str]:
