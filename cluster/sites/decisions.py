@@ -111,6 +111,11 @@ def consequences(name: str, state: State) -> list[str]:
         lines.append(
             f"Unless it can restore {state.lineage}, it continues an earlier lineage, without those writes."
         )
+    if state.archive_error and state.ahead:
+        lines.append(
+            f"The copy of {', '.join(state.ahead)} has more, but only the first instance's is promoted. What that "
+            "lacks is set aside, and needs space beside a new clone."
+        )
     if state.archive_error:
         lines.append(
             f"Until the backup repository works again, {name} makes no backups, and the other site cannot learn of "

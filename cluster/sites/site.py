@@ -28,6 +28,7 @@ class State:
 
     Only with the archive: last_commit, archived_lsn: where the copy ends that a takeover would promote. unfit: the
     voting instances without a usable copy. archive_error: why the repository cannot be read or, by a standby, written.
+    ahead: the instances whose copy has more WAL than the one that a takeover would promote.
     """
 
     phase: str = "unreachable"
@@ -49,6 +50,7 @@ class State:
     has_backup: bool = False
     warnings: Sequence[str] = ()
     unfit: Sequence[str] = ()
+    ahead: Sequence[str] = ()
 
 
 @dataclass(frozen=True)

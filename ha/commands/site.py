@@ -105,6 +105,11 @@ def _copies(settings: Settings, report: Report) -> dict[str, Any]:
     return {
         "last_commit": first.get("last_commit", ""),
         "archived_lsn": first.get("lsn", 0),
+        "ahead": [
+            f"{name} (up to {copy['last_commit']})"
+            for name, copy in copies.items()
+            if copy.get("lsn", 0) > first.get("lsn", 0)
+        ],
         "unfit": [f"instance {name}: {copy['unfit']}" for name, copy in copies.items() if "unfit" in copy],
     }
 

@@ -72,6 +72,7 @@ def test_a_standby_that_cannot_write_to_the_repository_has_a_problem():
         ({"archive_error": "403"}, "west makes no backups, and the other site cannot learn"),
         ({"copies": ["K"]}, "it continues an earlier lineage"),
         ({"kind": "takeover", "marked": "east"}, "nothing that east has written"),
+        ({"archive_error": "403", "ahead": ["postgres-1 (up to one)"]}, "postgres-1 (up to one) has more"),
     ],
 )
 def test_a_takeover_says_what_it_means(changes, words):
