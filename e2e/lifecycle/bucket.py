@@ -6,6 +6,7 @@ import json
 import re
 import ssl
 import threading
+import time
 from pathlib import Path
 from typing import IO, NamedTuple
 from urllib.parse import unquote
@@ -21,6 +22,8 @@ ROOT = Path("/sequence")
 STORE, OUTAGE, WRITES = ROOT / "state/store", ROOT / "outage.json", ROOT / "logs/bucket.log"
 HOST, PORT, BUCKET, PASSPHRASE = "backup.repository.svc.cluster.local", 8432, "backup", "passphrase"
 REPOSITORY = STORE / BUCKET / "kube-flask"
+HISTORY_S = 1.0
+"""How long the upload of a timeline's history takes. A real bucket's latency gives a new primary time to err."""
 _client = threading.local()
 
 
@@ -81,6 +84,8 @@ def server() -> Server:
             _client.address, pattern = self.client_address[0], json.loads(OUTAGE.read_text())
             if pattern and re.search(pattern, f"{_client.address} {self.command} {unquote(self.path)}"):
                 raise S3Error(403, "AccessDenied")
+            if self.command == "PUT" and self.path.endswith(".history"):
+                time.sleep(HISTORY_S)
             super()._do()
 
     listening.RequestHandlerClass = Handler

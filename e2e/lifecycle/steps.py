@@ -313,9 +313,12 @@ class Steps:
         )
         world.stranded[source] = world.stranded.get(source, Rows()) | (before.rows - self._ledger.rows)
         source.start()
+        # Otherwise the outage would mostly end first, and the former site would retire with a backup.
+        if world.outage == "backups":
+            self._await_standby_site()
 
-    def _prepare_takeover(self) -> float:
-        """Wait for the standby site's copies. Return a time up to which the bucket gives them all writes, or 0."""
+    def _await_standby_site(self) -> set[str]:
+        """Wait until all its instances replay the archive, and return their lineages."""
         world = self._world
 
         def followed() -> set[str]:
@@ -324,9 +327,11 @@ class Steps:
                 raise NotYet(f"not all instances replay the archive: {statuses}")
             return {status["copy"] for status in statuses}
 
-        lineages = world.until(
-            "the standby site", followed, OUTAGE_S * (6 if world.outage == "backups" else 1)
-        )
+        return world.until("the standby site", followed, OUTAGE_S * (4 if world.outage == "backups" else 1))
+
+    def _prepare_takeover(self) -> float:
+        """Wait for the standby site's copies. Return a time up to which the bucket gives them all writes, or 0."""
+        world, lineages = self._world, self._await_standby_site()
         if world.outage:
             return 0.0
         world.archive()
