@@ -131,7 +131,8 @@ def recovery(standby: State, former: State | None) -> str:
     """Return how to recover the former site's last rows, given both states from before the takeover."""
     aside = "its instances keep their data in pgdata.before"
     if former and former.writes and not former.has_backup:
-        return f"the other site's lineage {former.writes} has no complete backup yet; without one, {aside}"
+        # A primary that has just started has not read its stanza yet.
+        return f"once the other site is back, see if `ha backups` has a backup of {former.writes}; if not, {aside}"
     lineage = former.writes if former and former.writes else standby.lineage
     if standby.kind == "takeover" and lineage == standby.lineage:
         return f"the other site's lineage is unknown: once it is back, see `ha backups`; without a backup, {aside}"
