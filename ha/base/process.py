@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 __all__ = [
     "Child",
@@ -127,34 +127,24 @@ def run(
 
     Raises CommandFailed on a non-zero exit code, or after killing the command at `timeout_s`.
     """
-    child = subprocess.Popen(
-        command,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        errors="replace",
-        env={**os.environ, **(env or {})},
-    )
-    chunks: list[str] = []
-    assert child.stdout is not None
-    reader = threading.Thread(target=_drain, args=(child.stdout, chunks), daemon=True)
-    reader.start()
-    late = not _ended(child, timeout_s, beat)
-    if late:
-        child.kill()
-        child.wait()
-    # A grandchild may keep the pipe open, as after `pg_ctl start`, so do not wait for its end.
-    reader.join(timeout=1)
-    output = "".join(chunks)
+    # A file in memory has all output once the command has exited. A pipe needs a reader, which may wait for a CPU.
+    with open(os.memfd_create("output"), errors="replace") as file:
+        child = subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=file,
+            stderr=subprocess.STDOUT,
+            env={**os.environ, **(env or {})},
+        )
+        late = not _ended(child, timeout_s, beat)
+        if late:
+            child.kill()
+            child.wait()
+        file.seek(0)
+        output = file.read()
     if late or child.returncode:
         raise CommandFailed(command, None if late else child.returncode, output)
     return output
-
-
-def _drain(pipe: IO[str], chunks: list[str]) -> None:
-    with pipe:
-        chunks.append(pipe.read())
 
 
 def ends(child: subprocess.Popen[Any], within_s: float) -> bool:

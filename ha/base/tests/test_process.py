@@ -149,3 +149,7 @@ def test_a_signal_is_caught_only_once_its_handler_is_installed():
         shell.stdout.readline()
         assert catches(shell.pid, signal.SIGUSR1)
     assert not catches(shell.pid, signal.SIGUSR1)
+
+
+def test_the_output_is_complete_although_a_grandchild_still_holds_it_open() -> None:
+    assert run(["sh", "-c", "echo out; echo error >&2; sleep 2 &"], timeout_s=10) == "out\nerror\n"
