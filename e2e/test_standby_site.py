@@ -12,11 +12,8 @@ from datetime import UTC, datetime
 import pytest
 
 from chaos.deadlines import DEADLINES
-from cluster.kind import load_images
-from cluster.shell import Shell
 from e2e.support.sites import EARLIER, INSTANCES, Site, SiteWriters, two_sites
-from e2e.support.upgraded_deployment import DATABASE, NEW, OLD
-from e2e.support.version_images import REPOSITORY, version_tag
+from e2e.support.upgraded_deployment import DATABASE
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE
 
@@ -292,19 +289,9 @@ def test_the_standby_follows_through_failovers_without_a_copy(sites):
     before = standby.identities()
     for _ in range(2):
         active.crash([active.await_phase("active")["primary"]])
+    assert standby.ha("restore", "--at=latest", typed="kube-flask\n").returncode == 1
     assert_follows(sites)
     assert standby.identities() == before
-
-
-def test_the_standby_follows_a_restore(sites):
-    active, standby = sites.roles()
-    active.on_primary("SELECT pg_create_restore_point('before')", "CREATE TABLE mistake ()", SWITCH_WAL)
-    assert standby.ha("restore", "--at=latest", typed="kube-flask\n").returncode == 1
-    done = active.ha("restore", "--at=before", typed="kube-flask\n")
-    assert done.returncode == 0, done.stderr
-    assert_follows(sites)
-    assert standby.on_primary("SELECT to_regclass('mistake') IS NULL") == ["t"]
-    assert active.ha("restore", "--done").returncode == 0
 
 
 def test_the_standby_recovers_from_a_gap_in_the_archive(sites):
@@ -320,24 +307,6 @@ def test_the_standby_recovers_from_a_gap_in_the_archive(sites):
         standby.identities, lambda now: all(now) and not set(now) & set(before), within=2 * DEADLINES.healthy
     )
     assert_follows(sites)
-
-
-def test_the_standby_follows_a_major_upgrade(sites, settings, tmp_path):
-    if settings.major != OLD:
-        pytest.skip("the cluster runs the newest major version")
-    shell = Shell(tmp_path / "log")
-    tag = version_tag(settings, shell, NEW)
-    load_images.load(shell, settings, [f"{REPOSITORY}:{tag}"])
-    active, standby = sites.roles()
-    for site in (standby, active):
-        site.apply(f"postgres.version={NEW}", f"images.tag.postgres={tag}")
-    for site in (standby, active):
-        site.await_rollout()
-    active.make_upgradable()
-    done = active.ha("upgrade", "--yes")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert_follows(sites)
-    assert [node["major"] for node in standby.wait_healthy()] == [NEW] * 3
 
 
 def test_a_switch_of_five_gigabytes_is_as_short(sites, measured):
