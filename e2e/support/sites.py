@@ -87,8 +87,12 @@ class Site(UpgradedDeployment):
         return eventually(self.state, is_there, within=2 * DEADLINES.healthy)
 
     def on_primary(self, *statements: str) -> list[str]:
-        """Run statements as a superuser."""
-        return self.sql(self.await_phase("active")["primary"], *statements)
+        """Run statements as a superuser, once this is the active site or a healthy copy."""
+
+        def serves(state: Any) -> bool:
+            return bool(state) and (state["phase"] == "active" or state["is_inert"]) and not state["problems"]
+
+        return self.sql(eventually(self.state, serves, within=2 * DEADLINES.healthy)["primary"], *statements)
 
     def addresses(self) -> list[str]:
         """Return the addresses of the instances."""
