@@ -18,8 +18,8 @@ SUBSCRIBE = (
     "CREATE SUBSCRIPTION orders CONNECTION 'host=/nowhere' PUBLICATION orders WITH (connect = false)",
     "ALTER SUBSCRIPTION orders ENABLE",
 )
-ATTEMPTS = "SELECT sum(apply_error_count) FROM pg_stat_subscription_stats"
-"""The publisher does not exist, so this counts how often the subscription has tried to reach it."""
+ATTEMPT = "could not connect to the publisher"
+"""The publisher does not exist, so a subscription that runs logs this every 5 s."""
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -67,14 +67,16 @@ class Installation(UpgradedDeployment):
     def identity(self):
         return self.wait_healthy()[0]["installation"]["id"]
 
+    def attempts(self):
+        return self.deployment("logs", POD, "--container=postgres").count(ATTEMPT)
+
     def assert_inert(self):
-        before = self.sql(POD, ATTEMPTS)
-        assert self.ha("backup", "--wait").returncode == 0
-        assert self.sql(POD, ATTEMPTS, "SHOW cron.launch_active_jobs") == [*before, "off"]
+        assert self.sql(POD, "SELECT subenabled FROM pg_subscription") == ["t"]
+        assert (self.attempts(), self.sql(POD, "SHOW cron.launch_active_jobs")) == (0, ["off"])
 
     def await_subscription(self):
-        before = self.sql(POD, ATTEMPTS)
-        eventually(lambda: self.sql(POD, ATTEMPTS), lambda now: now != before, within=DEADLINES.service)
+        before = self.attempts()
+        eventually(self.attempts, lambda now: now > before, within=DEADLINES.service)
 
 
 @pytest.fixture
@@ -84,6 +86,7 @@ def installations(settings, kubectl, tmp_path):
         for name in ("source", "copy")
     ]
     for one in both:
+        one.deployment.synth(*ONE)
         one.deployment("create", "namespace", one.deployment.namespace)
         one.deployment(*PASSPHRASE)
     try:
