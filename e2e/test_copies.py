@@ -19,7 +19,7 @@ SUBSCRIBE = (
     "ALTER SUBSCRIPTION orders ENABLE",
 )
 ATTEMPT = "could not connect to the publisher"
-"""The publisher does not exist, so a subscription that runs logs this every 5 s."""
+"""The publisher does not exist, so a subscription that runs keeps logging this."""
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
