@@ -26,9 +26,10 @@ from ha.failover.election_timing import ElectionBackOff, PrimaryState
 from ha.failover.failover_log import Failovers
 from ha.failover.peers import Peers, Watcher, wake_peers
 from ha.failover.phases import Phases
-from ha.failover.rejoin import Rejoin, Resync
+from ha.failover.rejoin import Rejoin
 from ha.failover.resizing import Plan, plan
 from ha.failover.restore_in_place import InPlaceRestore
+from ha.failover.resync import Resync
 from ha.failover.rollout_order import reported_limits
 from ha.failover.switchover import Switchover
 from ha.net.kubernetes import KubernetesApi

@@ -15,9 +15,10 @@ from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import RAW
 from ha.base.timeouts import ALONE_S, UNLED_S
 from ha.corruption import repair_sources
-from ha.failover import rejoin
+from ha.failover import resync
 from ha.failover.election_timing import next_step
-from ha.failover.rejoin import NotEnoughSpace, Plan, Retries, choose_rejoin_method, why_abandon
+from ha.failover.rejoin import Plan, Retries, choose_rejoin_method
+from ha.failover.resync import NotEnoughSpace, why_abandon
 from ha.postgres.cloning.clone import Abandoned, Need
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.disk_space import MB, DiskSpace
@@ -208,13 +209,13 @@ class Copying:
         monkeypatch.setattr(self.instance.voter, "locked", self._alone)
         monkeypatch.setattr(self.volume, "disk_space", lambda: DiskSpace(self.free_mb * MB, 400 * MB))
         monkeypatch.setattr(self.volume, "old_bytes", lambda beat: 300 * MB)
-        monkeypatch.setattr(rejoin, "connect_to", lambda *_, **__: nullcontext())
-        monkeypatch.setattr(rejoin, "closing", lambda connection: connection)
-        monkeypatch.setattr(rejoin, "need", lambda _: Need(300 * MB, 50 * MB))
-        monkeypatch.setattr(rejoin, "is_held_by_others", lambda *_: self.held)
+        monkeypatch.setattr(resync, "connect_to", lambda *_, **__: nullcontext())
+        monkeypatch.setattr(resync, "closing", lambda connection: connection)
+        monkeypatch.setattr(resync, "need", lambda _: Need(300 * MB, 50 * MB))
+        monkeypatch.setattr(resync, "is_held_by_others", lambda *_: self.held)
         monkeypatch.setattr(repair_sources, "fetch", self._fetch)
         monkeypatch.setattr(repair_sources, "invalid_files", lambda *_: [])
-        monkeypatch.setattr(rejoin, "has_checksums", lambda _: True)
+        monkeypatch.setattr(resync, "has_checksums", lambda _: True)
 
     def run(self) -> None:
         self.instance.resync.run(PLAN)
@@ -325,8 +326,8 @@ def test_a_standby_that_cannot_link_its_files_is_cloned(
     def link(*_: Any) -> None:
         raise PermissionError("the file system has no hard links")
 
-    monkeypatch.setattr(rejoin.CatalogArchive, "fetch", lambda *_: None)
-    monkeypatch.setattr(rejoin.CatalogArchive, "link", link)
+    monkeypatch.setattr(resync.CatalogArchive, "fetch", lambda *_: None)
+    monkeypatch.setattr(resync.CatalogArchive, "link", link)
     copying.instance.resync.run(replace(PLAN, way=RejoinMethod.LINK))
     assert (copying.data, copying.volume.whole) == ("new", True)
 
@@ -335,7 +336,7 @@ def test_the_files_that_a_rewind_has_written_are_verified(
     copying: Copying, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     times: list[float] = []
-    monkeypatch.setattr(rejoin, "rewind", lambda *_: times.append(time.time()))
+    monkeypatch.setattr(resync, "rewind", lambda *_: times.append(time.time()))
     monkeypatch.setattr(copying.instance.checksum_scan, "verify_files_written_since", times.append)
     copying.instance.resync.run(replace(PLAN, way=RejoinMethod.REWIND))
     rewound_at, since = times
