@@ -25,7 +25,7 @@ from e2e.lifecycle.namespaces import GATEWAY, POSTGRES, Done, mount
 AGENT_PORT, TOKEN = 8008, "token"
 NAMESPACE = "kube-flask"
 """Both sites have this namespace, each in its own Kubernetes cluster."""
-AUTHORITIES = Path("/templates")
+CA_CERTIFICATES = Path("/templates")
 """The folder with the CA certificate of each Kubernetes cluster."""
 CONFIG = {
     **{"cluster": "kube-flask", "port": 5432, "agent_port": AGENT_PORT},
@@ -217,8 +217,8 @@ class Installation:
         claims = (
             base64.urlsafe_b64encode(json.dumps({"kubernetes.io": account}).encode()).decode().rstrip("=")
         )
-        authority = (AUTHORITIES / f"{self.cluster}.crt").read_text()
-        files = {"namespace": self.namespace, "token": f"e30.{claims}.unsigned", "ca.crt": authority}
+        ca = (CA_CERTIFICATES / f"{self.cluster}.crt").read_text()
+        files = {"namespace": self.namespace, "token": f"e30.{claims}.unsigned", "ca.crt": ca}
         self._write({f"account/{name}": text for name, text in files.items()})
 
     @property

@@ -79,8 +79,8 @@ def main() -> int:
     arguments = options.parser().parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     for cluster in Shape._fields:
-        authority = x509.leaf([cluster], datetime.now(UTC), timedelta(days=30))
-        (TEMPLATES / f"{cluster}.crt").write_text(authority.certificate_pem)
+        ca = x509.leaf([cluster], datetime.now(UTC), timedelta(days=30))
+        (TEMPLATES / f"{cluster}.crt").write_text(ca.certificate_pem)
     sequences, failures, began = options.selected(arguments), dict[str, Failure](), time.monotonic()
     for name, failure, took_s in _run_all(sequences, arguments):
         print(f"{'FAILED' if failure else 'passed'} {name} ({took_s:.0f} s): {spell(sequences[name])}")

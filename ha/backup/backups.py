@@ -9,12 +9,13 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import cache
 from typing import Any
 
 import psycopg2
 
 from ha.backup.archiving import ArchiveTerm, Archiving
-from ha.backup.catalog import Backup, Stanza, newest_history, sound
+from ha.backup.catalog import Backup, Stanza, newest_history, sound, stanza_of
 from ha.backup.completeness import Completeness, assess
 from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import began
@@ -206,7 +207,8 @@ class Backups:
         """Read the stanza, unless it is given as `found`, list its WAL, and read the time of the last restore test."""
         archiving = self.archiving
         tool, up_to = archiving.tool, archiving.archived
-        stanza = found or sound(tool.stanza(archiving.lineage), term.before, term.timeline)
+        stanzas = cache(tool.stanzas)
+        stanza = found or sound(stanza_of(archiving.lineage, stanzas()), term.before, term.timeline)
         if stanza.why:
             raise OSError(stanza.why)
         names = tool.names(stanza, "--recurse") if stanza.backups else {}
@@ -214,7 +216,7 @@ class Backups:
             archiving.begin_again(why := f"another writer has archived the timeline {timeline}")
             raise OSError(why)
         listing = assess(stanza, stored_segments(stanza, names), term, up_to.number if up_to else 0)
-        self._compare_lineages()
+        self._compare_lineages(stanzas)
         self._listing, self._read_at = listing, time.monotonic()
         if isinstance(self._outcome, Backup) and self._outcome not in listing.usable:
             self._outcome = NO_WAL
@@ -222,12 +224,12 @@ class Backups:
         [(self._proven,)] = self._server.query(LAST, dbname="repmgr")
         return listing
 
-    def _compare_lineages(self) -> None:
+    def _compare_lineages(self, read: Callable[[], list[Stanza]]) -> None:
         """Find the lineages that this cluster has recently skipped, or left because its data does not continue them."""
         archiving = self.archiving
         start = began(archiving.lineage)
         is_new = start is not None and time.time() - start.timestamp() <= NEW_LINEAGE_S
-        stanzas = archiving.tool.stanzas() if is_new else []
+        stanzas = read() if is_new else []
         installation = installation_of(self._settings)
         self._left_behind = left_behind(stanzas, installation, archiving.lineage, archiving.continues)
         left = [one.lineage for one in stanzas if one.backups and (one.lineage,) == archiving.continues[-1:]]

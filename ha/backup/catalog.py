@@ -31,6 +31,7 @@ __all__ = [
     "search_distances",
     "sound",
     "spans",
+    "stanza_of",
     "stanzas",
     "target_timeline",
     "unbroken_since",
@@ -128,6 +129,11 @@ def is_of_other_data(stanza: Stanza, system_id: str | None) -> bool:
     pgBackRest refuses the WAL and the backups of this one, which therefore needs a new lineage.
     """
     return bool(stanza.system_id and system_id) and stanza.system_id != system_id
+
+
+def stanza_of(lineage: str, found: Iterable[Stanza]) -> Stanza:
+    """Return the stanza of this lineage, or an empty one where there is none."""
+    return next((one for one in found if one.lineage == lineage), Stanza(lineage))
 
 
 def stanzas(info: str) -> list[Stanza]:

@@ -35,13 +35,13 @@ UPSTREAM = re.compile(r"^primary_conninfo = 'host=(\S+)", re.MULTILINE)
 
 def place_of(settings: Settings, account: Path = ACCOUNT) -> Place:
     """Return where this pod runs. The files of its ServiceAccount say that without the API server."""
-    uid, authority = "", ""
+    uid, ca = "", ""
     with suppress(OSError, ValueError, LookupError, TypeError):
         claims = base64.urlsafe_b64decode((account / "token").read_text().split(".")[1] + "==")
         uid = _digest(json.loads(claims)["kubernetes.io"]["serviceaccount"]["uid"])
     with suppress(OSError, ValueError):
-        authority = _digest((account / "ca.crt").read_text().strip())
-    return Place(installation_of(settings), uid, authority)
+        ca = _digest((account / "ca.crt").read_text().strip())
+    return Place(installation_of(settings), uid, ca)
 
 
 def _began_before(lineage: str, at: float) -> bool:

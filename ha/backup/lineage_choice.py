@@ -13,13 +13,13 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from ha.backup.archive_position import ArchiveTerm
-from ha.backup.catalog import Stanza, is_of_other_data, sound
+from ha.backup.catalog import Stanza, is_of_other_data, sound, stanza_of
 from ha.backup.continuity import why_not_continued, why_not_owned, why_superseded
 from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import mint, newest
 from ha.backup.pgbackrest import PgBackRest
 from ha.base.settings import Settings
-from ha.databases.platform_tables import ARCHIVE, OWN_LINEAGE
+from ha.databases.platform_tables import LINEAGES, OWN_LINEAGE
 from ha.postgres.server import Server
 from ha.quorum.record import Record
 from ha.quorum.vote_record import Voter
@@ -27,7 +27,6 @@ from ha.quorum.vote_record import Voter
 __all__ = ["Chosen", "LineageChoice"]
 
 log = logging.getLogger("ha.archive")
-KNOWN = "SELECT lineage, owner, doubt FROM kube_flask.lineages LEFT JOIN kube_flask.owners USING (lineage)"
 
 
 class Chosen(NamedTuple):
@@ -54,8 +53,7 @@ class LineageChoice:
 
     def choose(self, term: ArchiveTerm, system_id: str | None, conflict: str = "") -> Chosen:
         """Return the lineage to write, after recording it. conflict: what has shown that it has another writer."""
-        self._server.query(ARCHIVE, dbname="repmgr")
-        rows = {name: (owner, doubt) for name, owner, doubt in self._server.query(KNOWN, dbname="repmgr")}
+        rows = {name: (owner, doubt) for name, owner, doubt in self._server.query(LINEAGES, dbname="repmgr")}
         memory, me = self._voter.record, self._installation.now
         assert isinstance(memory, Record)
         known = sorted({memory.lineage, *rows} - {""})
@@ -64,8 +62,7 @@ class LineageChoice:
         owner, doubt = rows.get(lineage, (None, None))
         self._tool.configure(lineage)
         stanzas = self._tool.stanzas()
-        stanza = next((one for one in stanzas if one.lineage == lineage), Stanza(lineage))
-        stanza = sound(stanza, term.before, term.timeline)
+        stanza = sound(stanza_of(lineage, stanzas), term.before, term.timeline)
         if is_of_other_data(stanza, system_id):
             return self._begin(term, known, "")
         if why := why_not_owned(me, owner, stanza, has_site=self._settings.site is not None):

@@ -33,6 +33,7 @@ from ha.backup.catalog import (
     search_distances,
     sound,
     spans,
+    stanza_of,
     stanzas,
     target_timeline,
 )
@@ -325,7 +326,7 @@ class PgBackRest:
 
     def stanza(self, lineage: str) -> Stanza:
         """Return the stanza of this lineage, or an empty one where there is none."""
-        return next((each for each in self.stanzas() if each.lineage == lineage), Stanza(lineage))
+        return stanza_of(lineage, self.stanzas())
 
     def histories(self) -> list[History]:
         """Return all lineages, each with the time of its last archived WAL or, without any, of its beginning."""

@@ -28,7 +28,7 @@ from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.backup.succession import CURRENT, NONE, current, installation_of, newer_data_warning
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
-from ha.databases.platform_tables import ARCHIVE, OWN_LINEAGE
+from ha.databases.platform_tables import ARCHIVE, LINEAGES, OWN_LINEAGE
 from ha.postgres.cloning.clone import run_copy
 from ha.postgres.cloning.private_server import prepare_recovery
 from ha.postgres.config.alter_system import AlterSystem, read_table, standby_floor
@@ -72,9 +72,6 @@ INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%(lineage)s, %(origin)
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 """
 """Detaches the restored data from its source: removes the source's election history, repmgr nodes and slots."""
-KNOWN = (
-    f"{ARCHIVE}; SELECT lineage, owner FROM kube_flask.lineages LEFT JOIN kube_flask.owners USING (lineage)"
-)
 
 
 @dataclass(frozen=True)
@@ -160,8 +157,6 @@ class Restoring:
     ) -> None:
         """`installation` is that of the agent. A scratch pod has none."""
         self._installation = installation
-        self._owners: set[str] = set()
-        """The IDs of the installations that have written the restored data."""
         self._settings = settings
         self._volume = volume
         self._beat = beat
@@ -209,7 +204,7 @@ class Restoring:
         for number, backup in enumerate(chosen, 1):
             try:
                 self._copy(stanza, backup)
-                self._replay(stanza, wanted, timeline)
+                owners = self._replay(stanza, wanted, timeline)
             except CommandFailed as error:
                 if number == len(chosen) or not is_for_an_older_one(error.output, wanted):
                     raise
@@ -221,7 +216,7 @@ class Restoring:
         former = self._volume.root / REPLACED
         if self._installation:
             replaced = former.read_text() if former.exists() else ""
-            self._installation.restored(stanza, histories, read_at, self._owners, replaced)
+            self._installation.restored(stanza, histories, read_at, owners, replaced)
         self._volume.adopt_incoming()
         (self._volume.root / TARGET).unlink(missing_ok=True)
         former.unlink(missing_ok=True)
@@ -260,8 +255,11 @@ class Restoring:
             command, beat=self._beat, unwanted=lambda: "the pod is ending" if self._ending.is_set() else None
         )
 
-    def _replay(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
-        """Run a private PostgreSQL on the copy until it reaches the target, then detach the data from its source."""
+    def _replay(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
+        """Run a private PostgreSQL on the copy until it reaches the target, then detach the data from its source.
+
+        Return the IDs of the installations that have written the data.
+        """
         data = self._volume.incoming
         prepare_recovery(self._settings, data, "recovery.signal")
         limits = standby_floor(data)
@@ -279,16 +277,16 @@ class Restoring:
             )
             limits = wider
 
-    def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> None:
+    def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
         """Attempt the replay once, with the limits (such as max_connections) that are configured now."""
         data = self._volume.incoming
         fetch = self.tool.fetch(stanza.lineage, data)
         recovery = recovery_options(fetch, wanted, timeline)
         with recovered_server(self._settings, data, recovery, self._beat, self._ending) as (folder, connect):
             with closing(connect(HOME)) as session, session.cursor() as cursor:
-                cursor.execute(KNOWN)
-                known = dict(cursor.fetchall())
-            lineage, self._owners = mint(datetime.now(UTC), known), set(filter(None, known.values()))
+                cursor.execute(LINEAGES)
+                known = {lineage: owner for lineage, owner, _ in cursor.fetchall()}
+            lineage = mint(datetime.now(UTC), known)
             owner = self._installation.now.id if self._installation else ""
             detach(data, connect, lineage, f"{stanza.lineage} at {wanted}", owner)
             if str(wanted) == "latest" and self._ends_early(stanza, connect):
@@ -300,6 +298,7 @@ class Restoring:
                 wanted.spoken,
                 lineage,
             )
+        return set(filter(None, known.values()))
 
     def _ends_early(self, stanza: Stanza, connect: Connect) -> bool:
         """Return whether the replay ended before the archive's last segment, as it silently does at a missing one."""

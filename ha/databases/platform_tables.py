@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-__all__ = ["APPLIED", "ARCHIVE", "OWN_LINEAGE", "RESTORE_TESTS", "TABLES"]
+__all__ = ["APPLIED", "ARCHIVE", "LINEAGES", "OWN_LINEAGE", "RESTORE_TESTS", "TABLES"]
 
 EPOCHS = """
 CREATE SCHEMA IF NOT EXISTS kube_flask;
@@ -20,6 +20,10 @@ CREATE TABLE IF NOT EXISTS kube_flask.lineages (
 CREATE TABLE IF NOT EXISTS kube_flask.owners (lineage text PRIMARY KEY, owner text NOT NULL, doubt text NOT NULL);
 CREATE TABLE IF NOT EXISTS kube_flask.heartbeat (one boolean PRIMARY KEY DEFAULT true CHECK (one), at timestamptz)
 """
+LINEAGES = f"""{ARCHIVE};
+SELECT lineage, owner, doubt FROM kube_flask.lineages LEFT JOIN kube_flask.owners USING (lineage)
+"""
+"""Lists the data's lineages. Those of older releases have no owner."""
 OWN_LINEAGE = """
 INSERT INTO kube_flask.lineages (lineage) VALUES (%(lineage)s) ON CONFLICT DO NOTHING;
 INSERT INTO kube_flask.owners VALUES (%(lineage)s, %(owner)s, %(doubt)s)

@@ -53,7 +53,10 @@ class Primary:
         """Segment in which the next backup begins."""
         self.calls: list[str] = []
         self.ends: Callable[[Callable[[], str | None]], None] = lambda unwanted: None
-        monkeypatch.setattr(archiving.tool, "stanza", lambda lineage: Stanza(lineage, tuple(self.there)))
+        self.earlier: list[Stanza] = []
+        monkeypatch.setattr(
+            archiving.tool, "stanzas", lambda: [*self.earlier, Stanza(archiving.lineage, tuple(self.there))]
+        )
         self.missing: set[int] = set()
         """The segments that the archive lacks, or has only from another history."""
         self.other: list[str] = []
@@ -277,9 +280,7 @@ def test_a_new_lineage_warns_about_the_backups_that_it_has_left_behind(
 ) -> None:
     old, now = "20260101-000000-0000", began(LINEAGE).timestamp() + days * 86400
     monkeypatch.setattr(time, "time", lambda: now)
-    monkeypatch.setattr(
-        primary.backups.archiving.tool, "stanzas", lambda: [Stanza(old, (Backup("F", True, 1),))]
-    )
+    primary.earlier = [Stanza(old, (Backup("F", True, 1),))]
     primary.backups.run_once()
     said = warnings([{"backup": primary.backups.status}], backup_settings("volume"), now)
     assert any(f"--lineage {old}" in one for one in said) is warns
