@@ -8,6 +8,7 @@ import json
 import os
 import ssl
 import threading
+import time
 from collections.abc import Mapping
 from http import HTTPStatus
 from pathlib import Path
@@ -37,11 +38,21 @@ class ApiError(OSError):
 class KubernetesApi:
     """Sends requests over one shared connection, one at a time. Every method raises ApiError on failure."""
 
+    _silent_since: float | None = None
+
     def __init__(self, account: Path = ACCOUNT, part_of: str = "kube-flask") -> None:
         """`part_of` is the label that identifies the deployment, for the Secrets that this client creates."""
         self._account, self._part_of = account, part_of
         self._connection: http.client.HTTPConnection | None = None
         self._lock = threading.Lock()
+
+    @property
+    def silent_s(self) -> float:
+        """For how long no request has been answered; 0 if the last one was, and outside Kubernetes."""
+        since = self._silent_since
+        return (
+            0.0 if since is None or "KUBERNETES_SERVICE_HOST" not in os.environ else time.monotonic() - since
+        )
 
     def config_map(self, name: str) -> dict[str, str]:
         """Return the data of a ConfigMap of this namespace."""
@@ -58,6 +69,25 @@ class KubernetesApi:
     def annotate(self, name: str, annotations: Mapping[str, str | None]) -> None:
         """Set a pod's annotations; None removes one. An agent may patch only the status subresource."""
         self.patch_pod_status(name, {"metadata": {"annotations": annotations}})
+
+    def warn(self, pod: str, uid: str, reason: str, message: str) -> None:
+        """Record an Event of the type Warning for a pod. `kubectl describe` finds it by the UID."""
+        now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        event = {
+            "metadata": {"generateName": f"{pod}."},
+            "involvedObject": {
+                "apiVersion": "v1",
+                "kind": "Pod",
+                "namespace": self._namespace(),
+                "name": pod,
+                "uid": uid,
+            },
+            "source": {"component": "kube-flask"},
+            "type": "Warning",
+            "reason": reason,
+            "message": message,
+        }
+        self._call("POST", "events", event | {"firstTimestamp": now, "lastTimestamp": now, "count": 1})
 
     def secret(self, name: str) -> tuple[dict[str, bytes], bool]:
         """Return the values of a Secret of this namespace, and whether the platform made it."""
@@ -122,14 +152,18 @@ class KubernetesApi:
             "DELETE", f"jobs?{urlencode(query | {'propagationPolicy': 'Background'})}", api="apis/batch"
         )
 
+    def _namespace(self) -> str:
+        return (self._account / "namespace").read_text().strip()
+
     def _call(self, method: str, what: str, body: Any = None, api: str = "api") -> dict[str, Any]:
         with self._lock:
             try:
-                namespace = (self._account / "namespace").read_text().strip()
-                status, reply = self._answer(method, f"/{api}/v1/namespaces/{namespace}/{what}", body)
+                status, reply = self._answer(method, f"/{api}/v1/namespaces/{self._namespace()}/{what}", body)
             except (OSError, http.client.HTTPException, ValueError) as error:
                 self._close()
+                self._silent_since = self._silent_since or time.monotonic()
                 raise ApiError(f"{method} {what}: the API server does not answer ({error})") from error
+            self._silent_since = None
         if status not in (HTTPStatus.OK, HTTPStatus.CREATED):
             why = f"the API server said {status}: {reply.get('message')}"
             raise ApiError(f"{method} {what}: {why}", answered=True, status=status)

@@ -23,14 +23,29 @@ NAME = "unreachable-pods"
 COMPONENTS = ["pgpool", "todo"]
 NAME_LABEL, PART_OF = "app.kubernetes.io/name", "app.kubernetes.io/part-of"
 POD_STATUS = [rule("", ["pods/status"], "UPDATE")]
+EXPIRY_S = 60
+"""How long a removal holds unless an agent renews it."""
+EXPIRY = {
+    # CEL has no clock, but the API server has just written the time of this request into managedFields.
+    "writes": "dyn(object.metadata).?managedFields.orValue([]).filter(one, has(one.time))"
+    ".map(one, timestamp(one.time))",
+    # Agents of releases up to 0.14 set no lastProbeTime, and remove the pod again after the expiry.
+    "renewals": "dyn(oldObject.status).conditions.filter(one, one.type == 'Ready' && one.status != 'True')"
+    ".map(one, timestamp(has(one.lastProbeTime) && one.lastProbeTime != null ? one.lastProbeTime : "
+    "one.lastTransitionTime))",
+    # A time far in the future, from a wrong clock, holds nothing.
+    "holds": f"variables.renewals.exists(at, variables.writes.all(one, one < at + duration('{EXPIRY_S}s')) && "
+    f"variables.writes.exists(one, one > at - duration('{EXPIRY_S}s')))",
+}
 
 
 def add_unreachable_pods_policies(chart: Construct, settings: Settings) -> None:
-    """Add the two policies, then the right, which a namespace admin cannot grant."""
+    """Add the two policies, then the rights, which a namespace admin cannot grant."""
     _limit_the_agents(chart, settings)
     _keep_removed_pods_unready(chart, settings)
     patch = k8s.PolicyRule(api_groups=[""], resources=["pods/status"], verbs=["patch"])
-    add_role(Construct(chart, "removal"), settings, NAME, [patch], account="postgres")
+    record = k8s.PolicyRule(api_groups=[""], resources=["events"], verbs=["create"])
+    add_role(Construct(chart, "removal"), settings, NAME, [patch, record], account="postgres")
 
 
 def _same_except(new: str, old: str, keys: str) -> str:
@@ -89,7 +104,10 @@ def _keep_removed_pods_unready(chart: Construct, settings: Settings) -> None:
             "removed": f"object.metadata.?annotations[?'{UNREACHABLE}'].orValue('none') == "
             "object.status.?podIP.orValue('')"
         },
-        expression="!object.status.conditions.exists(one, one.type == 'Ready' && one.status == 'True')",
-        message="request.name + ' stays unready until the PostgreSQL instances can reach it'",
+        variables=EXPIRY,
+        expression="!object.status.conditions.exists(one, one.type == 'Ready' && one.status == 'True') || "
+        "!variables.holds",
+        message="request.name + ' stays unready until the PostgreSQL instances can reach it, or have not confirmed "
+        f"the opposite for {EXPIRY_S} s'",
         failure_policy="Ignore",
     )
