@@ -79,6 +79,8 @@ def series(values: dict[str, int | None], namespace: str, name: str) -> list[dic
         ([], {"login_seconds": 6, "damaged": 1}, ["SlowLogins", "InstanceDamaged"]),
         ([], {"volume_free_bytes": 10, "undone": 1}, ["VolumeAlmostFull", "SettingRefused"]),
         ([], {'corrupt{relation="shop.public.orders"}': 1}, ["DataCorruption"]),
+        ([], {'blocked{kind="rollout", target="postgres-2"}': 1}, ["Blocked"]),
+        ([], {'identity_unconfirmed{standing="undecided"}': 1}, ["IdentityUnconfirmed"]),
         ([], {"pool_clients": 170}, ["PoolersFull"]),
         ([], {"certificate_expires_seconds": 1_200_000}, ["CertificateExpires"]),
         (["tls.valid_min=1440"], {"certificate_expires_seconds": 43_000}, []),

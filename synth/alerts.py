@@ -155,6 +155,21 @@ def _upkeep(settings: Settings) -> list[Alert]:
         ),
         Alert("SettingRefused", "kube_flask_undone == 1", "5m", "warning", "{{ $labels.what }}"),
         Alert(
+            "Blocked",
+            "max by (kind, target) (kube_flask_blocked) == 1",
+            # A failed node's pods are replaced sooner, and EKS gives up a drain after 15 minutes.
+            "10m",
+            "warning",
+            "{{ $labels.target }} holds up rollouts or drains ({{ $labels.kind }}): run `ha status`",
+        ),
+        Alert(
+            "IdentityUnconfirmed",
+            "max by (standing) (kube_flask_identity_unconfirmed) == 1",
+            "10m",
+            "warning",
+            "This installation may be a copy of another ({{ $labels.standing }}): set restore.purpose",
+        ),
+        Alert(
             "PoolersFull",
             "sum(kube_flask_pool_clients) > 0.8 * sum(kube_flask_pool_places)",
             "5m",

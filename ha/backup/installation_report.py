@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from prometheus_client import Metric
+from prometheus_client.core import GaugeMetricFamily
+
 from ha.backup.catalog import Stanza
 from ha.backup.installation import SILENT_S, Installation, Standing
+from ha.net.http import PREFIX
 
-__all__ = ["installation_warnings", "why_not_deletable"]
+__all__ = ["identity_family", "installation_warnings", "why_not_deletable"]
 
 AgentStatus = Mapping[str, Any]
 DECIDE = "Set restore.purpose to replacement if that one is gone for good, or else to copy"
@@ -45,6 +49,16 @@ def installation_warnings(nodes: Iterable[AgentStatus]) -> list[str]:
             f"this is a copy of {source}: delete its PostgreSQL pods to stop its subscriptions and pg_cron jobs"
         ]
     return []
+
+
+def identity_family(me: Installation, purpose: str) -> Metric:
+    """Return the metric of an installation that is, or may be, a copy although `restore.purpose` does not say so."""
+    family = GaugeMetricFamily(
+        f"{PREFIX}identity_unconfirmed", "1 while restore.purpose should be set.", labels=["standing"]
+    )
+    if not purpose and (me.is_inert or me.is_moved):
+        family.add_metric([me.standing.value], 1)
+    return family
 
 
 def why_not_deletable(nodes: Iterable[AgentStatus], stanza: Stanza) -> str | None:

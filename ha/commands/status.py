@@ -71,6 +71,8 @@ class Report:
     def warnings(self) -> list[str]:
         """Conditions that need attention but do not make the cluster unhealthy."""
         undone = [str(message) for node in self.nodes for message in node.get("undone", ())]
+        # Several agents report the same removed pod.
+        blocks = {str(block["message"]): None for node in self.nodes for block in node.get("blocks", ())}
         slow = [
             f"new logins on {node['name']} take {node['login_s']:.0f} s: look for locks on catalogs or a login storm"
             for node in self.nodes
@@ -78,6 +80,7 @@ class Report:
         ]
         return [
             *self.services,
+            *blocks,
             *([NO_FAILOVER] if _wanted_members(self.nodes) == 1 else []),
             *disk_space_warnings(self.nodes),
             *corruption_warnings(self.nodes),

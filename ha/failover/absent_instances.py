@@ -44,11 +44,34 @@ class AbsenceAnnotation:
         """None until the first write, because an earlier agent process in this pod may have left an annotation."""
         self._refused, self._retry_at = "", 0.0
         self._gone = ConditionTimer()
+        self._is_unsure, self._is_refused, self._down_since = False, False, 0.0
+
+    @property
+    def may_hold(self) -> bool:
+        """Whether the pod's annotation may be holding up a rollout."""
+        return self._written != ""
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether the annotation holds up a rollout, and the API server has refused to change it."""
+        return bool(self._written) and self._is_refused
+
+    @property
+    def down(self) -> tuple[str, float]:
+        """The instances in the annotation, and for how many seconds it has listed any."""
+        return (self._written, time.monotonic() - self._down_since) if self._written else ("", 0.0)
+
+    def doubt(self) -> None:
+        """Write the annotation again: without the API server, an operator may have removed it."""
+        self._is_unsure |= self.may_hold
 
     def update(self, now: str) -> None:
         """Write the result of `absent_names` if it has changed. If that fails, try again after RETRY_S."""
         gone_s = self._gone.update(now != "")
-        if now == self._written or (now and gone_s < SETTLED_S) or time.monotonic() < self._retry_at:
+        if now == self._written and not self._is_unsure:
+            self._is_refused = False
+            return
+        if (now and gone_s < SETTLED_S) or time.monotonic() < self._retry_at:
             return
         try:
             self._api.annotate(self._me, {AWAY: now})
@@ -60,5 +83,11 @@ class AbsenceAnnotation:
                     error,
                 )
             self._refused, self._retry_at = str(error), time.monotonic() + RETRY_S
+            self._is_refused = error.answered
+            # A request without an answer may have been carried out.
+            self._is_unsure |= not error.answered
             return
+        if not self._written:
+            self._down_since = time.monotonic()
         self._written, self._refused = now, ""
+        self._is_unsure = self._is_refused = False

@@ -6,6 +6,7 @@ controller's deletion (synth/constructs/admission/primary_last.py). When the con
 evicts the remaining standbys one at a time, and then clears the annotation.
 
 Whenever the API server refuses a step, the primary clears the annotation, and the rollout goes on in Kubernetes' order.
+If it cannot even do that, the status names the command that does (ha/failover/blocks.py).
 """
 
 from __future__ import annotations
@@ -134,16 +135,30 @@ class RolloutOrder:
         """The revision whose rollout has been left to the controller."""
         self._steady, self._refused = ConditionTimer(), ConditionTimer()
         self._next_at, self._error = 0.0, ""
+        self._is_unsure = False
+        """Whether the annotation may differ from `_written`, because the API server has been silent since."""
+        self.is_stuck = False
+        """Whether the API server has refused to clear the annotation."""
+
+    @property
+    def may_hold(self) -> bool:
+        """Whether the pod's annotation may be holding up a rollout."""
+        return Member(self._me).ordinal > 0 and self._written is not Step.RELEASE
 
     def update(self, answers: Answers, *, all_in_service: bool) -> None:
         """Take the next step if one is due, given the other voting instances' statuses."""
         if Member(self._me).ordinal == 0 or time.monotonic() < self._next_at:
             return
         try:
-            if (step := self._decide(answers, all_in_service=all_in_service)) not in (None, self._written):
+            step = self._decide(answers, all_in_service=all_in_service)
+            if step and (step is not self._written or self._is_unsure):
                 self._pods.annotate(self._me, {LAST: step.value})
-                self._written = step
+                self._written, self._is_unsure = step, False
+            self.is_stuck = False
         except ApiError as error:
+            # A request without an answer may have been carried out, or an operator may remove the annotation now.
+            self._is_unsure |= not error.answered
+            self.is_stuck = error.answered and self._written is Step.HOLD
             self._next_at = time.monotonic() + (RETRY_S if error.answered else STEADY_S)
             self._report(error)
 
@@ -193,7 +208,8 @@ class RolloutOrder:
         step = next_step(self._me, update, list(pods.values()), is_steady=is_steady)
         if isinstance(step, Pod):
             # Without the annotation, the controller could delete this pod while the standby is down.
-            return self._evict(step, update) if self._written is Step.HOLD else Step.HOLD
+            is_protected = self._written is Step.HOLD and not self._is_unsure
+            return self._evict(step, update) if is_protected else Step.HOLD
         self._refused.update(False)
         if step is Step.RELEASE:
             log.info("decision rollout: all standbys are updated, so the primary may be replaced")

@@ -69,7 +69,7 @@ class Agent:
         render_config(settings)
         serve(
             settings.agent_port,
-            [*routes(instance, self._decider), *self._start_move(), *self._site_routes()],
+            [*routes(instance, self._decider, self._tasks.blocks), *self._start_move(), *self._site_routes()],
             others=[p.host for p in settings.possible if p.name != settings.me],
             context=lambda: self._tasks.certificate.context,
             requires_tls=settings.tls.mode == "require",

@@ -14,6 +14,7 @@ from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
 from ha.backup.backups import KINDS
+from ha.backup.installation_report import identity_family
 from ha.backup.report import families as backup_families
 from ha.backup.restore_from_backup import RecoveryTarget
 from ha.base.credentials import Accepted
@@ -24,6 +25,7 @@ from ha.corruption.report import corruption_families
 from ha.decider.loop import Decider
 from ha.decider.requests import PrimaryLost, Reply, RestoreStep, SwitchoverRequest, TakeOver, Unlock, Upgrade
 from ha.decider.state import State
+from ha.failover.blocks import Block, block_family
 from ha.failover.instance import Instance
 from ha.failover.major_upgrade import MajorUpgrade, Request
 from ha.net.certificate_reload import expiry
@@ -57,9 +59,9 @@ def readiness(status: NodeStatus) -> Answer:
     return Answer(503, f"{status.role}, not streaming {status.note}".strip())
 
 
-def routes(instance: Instance, decider: Decider) -> list[Route]:
+def routes(instance: Instance, decider: Decider, blocks: Callable[[], Sequence[Block]]) -> list[Route]:
     """Return the agent's routes, each with the token that it requires."""
-    api = Endpoints(instance, decider)
+    api = Endpoints(instance, decider, blocks)
     reads = Accepted(instance.settings.secrets, "read_token")
     orders = Accepted(instance.settings.secrets, "peer_token")
     return [
@@ -90,7 +92,10 @@ def routes(instance: Instance, decider: Decider) -> list[Route]:
 class Endpoints:
     """The handlers of the agent's routes, one method for each."""
 
-    def __init__(self, instance: Instance, decider: Decider) -> None:
+    def __init__(
+        self, instance: Instance, decider: Decider, blocks: Callable[[], Sequence[Block]] = tuple
+    ) -> None:
+        self._blocks = blocks
         self._instance, self._decider, self._ask = instance, decider, decider.requests.ask
         self._upgrade = MajorUpgrade(
             instance, lambda why, epoch: self._ask(TakeOver(why, epoch), PEER_REQUEST_S)
@@ -103,7 +108,8 @@ class Endpoints:
                     instance.phases.epoch,
                     instance.databases.problems,
                 ),
-                [state_family(decider.state)],
+                [state_family(decider.state), block_family(blocks())],
+                [identity_family(instance.installation.now, instance.settings.restore_purpose)],
                 corruption_families(instance.status(), instance.checksum_scan.failures),
                 backup_families(instance.backups.status, time.time()),
                 site_families(instance.site_status(), time.time()),
@@ -149,6 +155,7 @@ class Endpoints:
                 *self._instance.actions.altered.warnings(self._instance.settings.me),
                 *self._instance.set_aside.warnings,
             ),
+            **({"blocks": [vars(one) for one in blocks]} if (blocks := self._blocks()) else {}),
             **({"awaits_deletion": True} if self._instance.resync.awaits_deletion else {}),
             **({"backup": backup} if (backup := self._instance.backups.status) else {}),
         }

@@ -17,8 +17,9 @@ from ha.base.terminations import Reason
 from ha.base.timeouts import TICK_S, DetectionTimes
 from ha.corruption.scan import POLL_S as SCAN_POLL_S
 from ha.databases.maintenance import Maintenance
-from ha.failover.absent_instances import AbsenceAnnotation, absent_names
+from ha.failover.absent_instances import AWAY, AbsenceAnnotation, absent_names
 from ha.failover.acknowledged_wal import next_acknowledged
+from ha.failover.blocks import Block, Marks, find_blocks
 from ha.failover.dead_walsenders import DeadWalsenders
 from ha.failover.decision_log import History
 from ha.failover.election_timing import PrimaryState
@@ -27,7 +28,7 @@ from ha.failover.fencing import Fencing
 from ha.failover.instance import Instance
 from ha.failover.non_voting import NonVotingInstances
 from ha.failover.peers import PERIOD_S
-from ha.failover.rollout_order import Pods, RolloutOrder
+from ha.failover.rollout_order import LAST, Pods, RolloutOrder
 from ha.failover.unreachable_pods import UnreachablePods
 from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.net.certificate_reload import Certificate
@@ -74,7 +75,7 @@ class BackgroundTasks:
             settings, instance.volume, instance.server, instance.databases, instance.status
         )
         self.watchdog = Watchdog(DetectionTimes.of(settings.timing.profile).silent_s, self._watched_pid)
-        api = Pods()
+        self._api = api = Pods()
         self._absence, self._rollout = AbsenceAnnotation(settings.me, api), RolloutOrder(settings.me, api)
         self._unreachable = UnreachablePods(settings, instance.reachability, self._other_voters, api)
         self.certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
@@ -84,6 +85,22 @@ class BackgroundTasks:
     def create(self) -> list[TaskThread]:
         """Return the threads that this instance needs, not yet started."""
         return [*self._failure_detection(), *self._guards(), *self._backups(), *self._housekeeping()]
+
+    def blocks(self) -> list[Block]:
+        """Return what this agent's annotations hold up. Any thread may call this."""
+        settings = self._instance.settings
+        writers: dict[str, AbsenceAnnotation | RolloutOrder] = {AWAY: self._absence, LAST: self._rollout}
+        down, down_s = self._absence.down
+        marks = Marks(
+            silent_s=self._api.silent_s,
+            possible=tuple(name for name, writer in writers.items() if writer.may_hold),
+            refused=tuple(name for name, writer in writers.items() if writer.is_stuck),
+            down=down,
+            down_s=down_s,
+            removed=self._unreachable.removed,
+        )
+        namespace = settings.pools.partition(".")[2].partition(".")[0]
+        return list(find_blocks(settings.me, namespace, marks))
 
     def _failure_detection(self) -> list[TaskThread]:
         instance, owned, started = self._instance, self._owns_volume, self._started
@@ -262,6 +279,8 @@ class BackgroundTasks:
         """Mark the pods that are unreachable and the instances that are down, and order a rollout."""
         pause_s, answers = self._unreachable.run_once(), self._other_voters()
         absent = absent_names(answers)
+        if self._api.silent_s:
+            self._absence.doubt()
         self._absence.update(absent)
         self._rollout.update(answers, all_in_service=not absent)
         return pause_s

@@ -90,6 +90,40 @@ def test_a_rejected_annotation_is_retried(clock: Callable[[float], None]) -> Non
     assert pods.all == [("postgres-2", {AWAY: "postgres-0"})]
 
 
+def test_an_annotation_that_cannot_be_cleared_is_known(clock: Callable[[float], None]) -> None:
+    pods = Written()
+    presence = AbsenceAnnotation("postgres-2", pods)
+    pods.refuses = True
+    presence.update("")
+    assert not presence.is_stuck, "without the Role there is no annotation"
+    pods.refuses = False
+    watch(presence, "postgres-0", RETRY_S + 60, clock)
+    assert (presence.down, presence.is_stuck) == (("postgres-0", 60), False)
+    pods.refuses = True
+    presence.update("")
+    assert (presence.may_hold, presence.is_stuck) == (True, True)
+    pods.refuses = False
+    watch(presence, "", RETRY_S + 1, clock)
+    assert (presence.may_hold, presence.is_stuck, presence.down) == (False, False, ("", 0))
+
+
+def test_an_annotation_is_cleared_if_its_request_timed_out_but_was_carried_out(
+    clock: Callable[[float], None],
+) -> None:
+    class Slow(Written):
+        def patch_pod_status(self, name, patch) -> None:
+            super().patch_pod_status(name, patch)
+            if patch["metadata"]["annotations"][AWAY]:
+                raise ApiError("timed out")
+
+    pods = Slow()
+    presence = AbsenceAnnotation("postgres-2", pods)
+    presence.update("")
+    watch(presence, "postgres-0", SETTLED_S + 1, clock)
+    watch(presence, "", RETRY_S + 1, clock)
+    assert [written[AWAY] for _, written in pods.all] == ["", "postgres-0", ""]
+
+
 def test_the_annotation_is_written_through_the_status_subresource(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[tuple[object, ...]] = []
     monkeypatch.setattr(KubernetesApi, "_call", lambda self, *words: asked.append(words))

@@ -13,6 +13,8 @@ from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch
 
 START_S, MIN_READY_S = 8, 5
+SILENT = -1
+CLOSED = dict.fromkeys(("statefulsets", "pods", "status", "eviction"), SILENT)
 
 
 class Cluster(Pods):
@@ -47,7 +49,7 @@ class Cluster(Pods):
     def _call(self, method, what, body=None, api="api"):
         kind, name, *more = what.split("/")
         if status := self.refusals.get(more[0] if more else kind):
-            raise ApiError(f"{what}: refused", answered=True, status=status)
+            raise ApiError(f"{what}: refused", answered=status != SILENT, status=status)
         if kind == "statefulsets":
             spec = {"replicas": self.replicas, "updateStrategy": {"rollingUpdate": {"partition": 0}}}
             status = {"updateRevision": self.revision, "observedGeneration": 1}
@@ -122,6 +124,30 @@ def test_a_refused_step_leaves_the_rollout_to_the_controller(refusal, primary, s
     cluster = Cluster(3, primary, monkeypatch, refusal)
     cluster.run(240, "new")
     assert (cluster.switchovers, cluster.revisions) == (switchovers, {"new"})
+
+
+@pytest.mark.parametrize("refusals", [CLOSED, dict.fromkeys(CLOSED, 403)], ids=["closed", "no rights"])
+def test_a_hold_that_the_primary_cannot_clear_is_known_and_ends_with_the_annotation(refusals, monkeypatch):
+    cluster = Cluster(3, 2, monkeypatch)
+    cluster.refusals = refusals
+    cluster.run(240, "new")
+    assert cluster.replaced == []
+    assert [agent.may_hold for agent in cluster.agents.values()] == [False, False, True]
+    assert cluster.agents["postgres-2"].is_stuck == (refusals is not CLOSED)
+    del cluster.pods["postgres-2"]["annotations"][LAST]
+    cluster.run(120)
+    assert cluster.revisions == {"new"}
+
+
+def test_an_annotation_that_was_removed_while_the_api_server_was_closed_is_written_again(monkeypatch):
+    cluster = Cluster(3, 2, monkeypatch)
+    cluster.refusals = CLOSED
+    cluster.run(30)
+    del cluster.pods["postgres-2"]["annotations"][LAST]
+    cluster.refusals = {}
+    cluster.run(10)
+    cluster.run(120, "new")
+    assert cluster.switchovers == ["new"]
 
 
 def test_a_broken_template_stops_at_one_standby_and_its_correction_goes_on(monkeypatch):

@@ -10,6 +10,8 @@ from prometheus_client import CONTENT_TYPE_LATEST, Metric
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.parser import text_string_to_metric_families
 
+from ha.backup.installation import Installation, Standing
+from ha.backup.installation_report import identity_family
 from ha.net.http import PREFIX, Route, metrics_text, registry, serve
 from ha.node import api
 from ha.node.api import families as node_families
@@ -61,6 +63,20 @@ def test_a_damaged_standby_is_not_ready_and_slow_logins_are_a_metric() -> None:
     found = {s.name: s.value for family in node_families(me, {}, None) for s in family.samples}
     assert (found["kube_flask_damaged"], found["kube_flask_login_seconds"]) == (1, 7.5)
     assert api.readiness(me).status == 503
+
+
+@pytest.mark.parametrize(
+    ("standing", "purpose", "is_unconfirmed"),
+    [
+        *((one, "", one in ("undecided", "moved", "copy")) for one in Standing),
+        (Standing.COPY, "copy", False),
+    ],
+)
+def test_a_possible_copy_is_a_metric_until_the_settings_say_what_it_is(
+    standing: Standing, purpose: str, is_unconfirmed: bool
+) -> None:
+    samples = identity_family(Installation(standing=standing), purpose).samples
+    assert [one.labels for one in samples] == [{"standing": standing}] * is_unconfirmed
 
 
 def test_each_unapplied_declaration_is_one_sample() -> None:

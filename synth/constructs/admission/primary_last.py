@@ -6,7 +6,7 @@ from cdk8s_plus_33 import k8s
 from constructs import Construct
 
 from synth.constructs.admission.policy import add_policy, rule
-from synth.constructs.admission.rollout import CONTROLLER
+from synth.constructs.admission.rollout import CONTROLLER, removal_command
 from synth.constructs.metadata import selector_labels
 from synth.constructs.rbac import add_role
 from synth.settings import Settings
@@ -22,7 +22,10 @@ VARIABLES = {
     "ready": "has(oldObject.status.conditions) && "
     "oldObject.status.conditions.exists(one, one.type == 'Ready' && one.status == 'True')",
 }
-MESSAGE = "request.name + ' is the primary, so the rollout replaces it after the standbys'"
+MESSAGE = (
+    "request.name + ' is the primary, so the rollout replaces it after the standbys; if its agent cannot reach the "
+    f"API server (see ha status): ' + {removal_command(LAST)}"
+)
 
 
 def add_primary_last_policy(chart: Construct, settings: Settings) -> None:

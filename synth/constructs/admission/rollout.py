@@ -17,7 +17,7 @@ from synth.constructs.metadata import selector_labels
 from synth.constructs.rbac import add_role
 from synth.settings import Settings
 
-__all__ = ["AWAY", "add_rollout_policy"]
+__all__ = ["AWAY", "CONTROLLER", "add_rollout_policy", "removal_command"]
 
 AWAY = "kube-flask/away"
 """The pod annotation that lists the other voting instances that are down."""
@@ -32,8 +32,13 @@ VARIABLES = {
 MESSAGE = (
     "request.name + ' cannot restart while ' + variables.away + ' is down, so the rollout waits; if the failed "
     "instance needs the new settings to start: kubectl -n ' + request.namespace + ' delete pod ' + "
-    "variables.away.replace(',', '')"
+    "variables.away.replace(',', '') + '; if ha status shows that it is back: '"
 )
+
+
+def removal_command(annotation: str) -> str:
+    """Return CEL for the command that removes an annotation from the pod whose deletion is denied."""
+    return f"'kubectl -n ' + request.namespace + ' annotate pod ' + request.name + ' {annotation}-'"
 
 
 def add_rollout_policy(chart: Construct, settings: Settings) -> None:
@@ -55,7 +60,7 @@ def add_rollout_policy(chart: Construct, settings: Settings) -> None:
         variables=VARIABLES,
         # Deleting a pod that is not ready costs no availability, and it may need the new settings to become ready.
         expression="variables.away == '' || !variables.ready",
-        message=MESSAGE,
+        message=f"{MESSAGE} + {removal_command(AWAY)}",
         # If the policy cannot be evaluated, restarting one pod too many is better than blocking rollouts forever.
         failure_policy="Ignore",
     )
