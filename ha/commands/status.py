@@ -126,9 +126,10 @@ def find_problems(nodes: Sequence[AgentStatus], pools: Sequence[AgentStatus]) ->
     why = []
     if not names:
         why.append("no instance is primary")
-        if _wanted_members(nodes) == 1 and sum(not Member(node["name"]).is_reader for node in nodes) > 1:
+        if _wanted_members(nodes) == 1 < (voting := sum(not Member(one["name"]).is_reader for one in nodes)):
             why.append(
-                "the data is from a larger cluster, which cannot shrink to one instance: set postgres.nodes: 3"
+                "the data is from a larger cluster, which cannot shrink to one instance: "
+                f"set postgres.nodes back to {voting}"
             )
     if len(names) > 1:
         why.append(f"{len(names)} instances are primary: {', '.join(names)}")
