@@ -16,7 +16,8 @@ from ha.decider.snapshot import Snapshot
 from ha.decider.state import State
 from ha.failover.election_timing import PrimaryState
 from ha.failover.instance import Instance
-from ha.postgres.monitoring.status import is_steady, primary_of
+from ha.failover.resizing import why_not_one
+from ha.postgres.monitoring.status import LogOnce, is_steady, primary_of
 from ha.site.site import Site
 
 __all__ = ["Decider"]
@@ -32,6 +33,7 @@ class Decider:
         self._executor = Executor(instance, site)
         self._observer = Observer(instance, self._executor, site)
         self._last: object = None
+        self._shrunk = LogOnce()
         self.requests = Requests(instance.wake.set)
 
     @property
@@ -96,6 +98,9 @@ class Decider:
             instance.phases.complete(me.leads)
         if now.scaling.why and now.scaling != instance.scaling:
             log.info("%d voting instances are configured: %s", len(now.wanted.members), now.scaling.why)
+        if now.record and len(now.wanted.members) == 1 < now.quorum.members:
+            # The scaling plan says this only on a primary, and the last instance of a cluster is none.
+            self._shrunk.say(why_not_one(now.quorum.members))
         note = describe(step) if (step := repair_step(now)) else ""
         if note and note != actions.repair_note:
             log.warning("this instance has corrupt pages; %s", note)

@@ -17,7 +17,7 @@ from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, newest
 
-__all__ = ["Plan", "is_needed", "is_restart_due", "plan"]
+__all__ = ["Plan", "is_needed", "is_restart_due", "plan", "why_not_one"]
 
 LAG_BYTES = 16 << 20
 """How far a new instance may lag before the switchover: one WAL segment.
@@ -52,7 +52,7 @@ def plan(now: Settings, wanted: Settings, me: NodeStatus, answers: Answers) -> P
     if now.members == wanted.members:
         return Plan()
     if len(wanted.members) == 1:
-        return Plan(f"a cluster cannot shrink to one instance; set postgres.nodes back to {len(now.members)}")
+        return Plan(why_not_one(len(now.members)))
     if len(now.members) == 1:
         wanted = wanted.resized(MIN_CLUSTER_SIZE)
     for peer in now.peers:
@@ -78,6 +78,11 @@ def plan(now: Settings, wanted: Settings, me: NodeStatus, answers: Answers) -> P
     if not now.peers:
         return Plan(f"{me.name} restarts to let the others vote", number, me.name)
     return Plan(f"switchover from {me.name} to {successor}", number, successor)
+
+
+def why_not_one(members: int) -> str:
+    """Return the error message for `postgres.nodes: 1` on a cluster with this many voting instances."""
+    return f"a cluster cannot shrink to one instance; set postgres.nodes back to {members}"
 
 
 def _wait_for_newcomer(newcomer: Member, me: NodeStatus, answers: Answers, successor: str | None) -> Plan:
