@@ -43,8 +43,8 @@ def set_ready(other: OtherDeployment, *ordinals: int) -> None:
         other("patch", f"pod/postgres-{ordinal}", "--subresource=status", f"--patch={patch}")
 
 
-def expect(other: OtherDeployment, refusal: str | None) -> None:
-    """Wait until both guarded objects are refused with these words, or all is admitted: policies load in a second."""
+def expect(other: OtherDeployment, refusal: str | None, objects: int = 2) -> None:
+    """Wait until the guarded objects are refused with these words, or all is admitted: policies load in a second."""
 
     def errors() -> str:
         try:
@@ -55,7 +55,7 @@ def expect(other: OtherDeployment, refusal: str | None) -> None:
 
     workloads = other.folder / other.out / "0002-postgres.k8s.yaml"
     eventually(
-        errors, lambda text: text.count(refusal) == 2 if refusal else not text, within=DEADLINES.service
+        errors, lambda text: text.count(refusal) == objects if refusal else not text, within=DEADLINES.service
     )
 
 
@@ -77,6 +77,45 @@ def test_the_policies_refuse_only_what_would_stop_a_serving_cluster(other: Other
     for ready in ((0, 1, 2), (0,), (2,), ()):
         set_ready(other, *ready)
         expect(other, "cannot shrink to one instance" if 2 in ready else None)
+
+
+def test_the_data_decides_about_the_version_and_the_site(other: OtherDeployment) -> None:
+    def describe(*annotations: str) -> None:
+        other("annotate", "pods", "--selector=app.kubernetes.io/name=postgres", "--overwrite", *annotations)
+
+    other.apply(*BASE, "postgres.version=18")
+    set_ready(other, 0, 1, 2)
+    other.synth(*BASE, "postgres.version=17")
+    for data, is_refused in (("=18", True), ("=17", False), ("=18", True), ("-", False)):
+        describe(f"kube-flask/data-version{data}")
+        expect(other, "set postgres.version back" if is_refused else None)
+
+    describe("kube-flask/data-version=17")
+    other.synth(*BASE, *EAST)
+    expect(other, None)
+    other.synth(*BASE, *EAST, "site.name=west")
+    expect(other, "set site.name to east, or remove site")
+    # A site that was started without its bucket gets its setting back.
+    describe("kube-flask/data-site=west")
+    expect(other, None)
+    other.synth(*BASE, *EAST)
+    expect(other, "set site.name to west, or remove site")
+    other.synth(*BASE, *EAST, "restore.lineage=current")
+    expect(other, None)
+
+
+def test_the_volumes_change_only_with_their_stateful_set(other: OtherDeployment) -> None:
+    other.apply(*BASE)
+    set_ready(other, 0, 1, 2)
+    for change, refusal in (
+        ("storage.class_name=fast", "remove storage.class_name"),
+        ("storage.size=10240Mi", None),
+        ("storage.size=20Gi", "set storage.size back to 10Gi"),
+    ):
+        other.synth(*BASE, change)
+        expect(other, refusal, objects=1)
+    other("delete", "statefulset/postgres", "--cascade=orphan")
+    expect(other, None)
 
 
 def deploy(other: OtherDeployment, *sets: str, applies: bool) -> str:

@@ -111,7 +111,7 @@ def _warnings(before: Object, after: Object) -> Iterator[str]:
 
 
 def _config_warnings(old: Object, new: Object) -> Iterator[str]:
-    """Warn of settings that are right only at certain times, so that no admission policy can deny them."""
+    """Warn of settings that are right only at certain times. The policy on the version may be absent."""
     had, wants = (one.get("postgres_version", versions.DEFAULT) for one in (old, new))
     if wants < had:
         yield f"postgres.version goes from {had} to {wants}; no instance starts on data that `ha upgrade` has upgraded"

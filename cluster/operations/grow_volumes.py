@@ -263,4 +263,6 @@ def _run_replace_step(
             patch = [{"op": "replace", "path": "/metadata/managedFields", "value": fields}]
             kubectl.run("patch", "statefulset", name, "--type=json", f"--patch={json.dumps(patch)}")
         case "clean-up":
+            # An admission policy denies any other size than the one in this annotation.
+            kubectl.run("annotate", "configmap", installation.named("ha"), "kube-flask/storage-size-")
             kubectl.run("delete", "configmap", copy, "--ignore-not-found")

@@ -33,6 +33,7 @@ from ha.failover.unreachable_pods import UnreachablePods
 from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.net.certificate_reload import Certificate
 from ha.net.dead_clients import DeadClients
+from ha.node.data_annotations import DataAnnotations
 from ha.postgres import subscriptions
 from ha.postgres.config.derived_parameters import QueryLimits
 from ha.postgres.config.settings_parameters import FollowSettings
@@ -78,6 +79,7 @@ class BackgroundTasks:
         self._api = api = Pods()
         self._absence, self._rollout = AbsenceAnnotation(settings.me, api), RolloutOrder(settings.me, api)
         self._unreachable = UnreachablePods(settings, instance.reachability, self._other_voters, api)
+        self._data = DataAnnotations(instance.status, settings.volume, api)
         self.certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
         self.history = History(settings.volume, instance.failovers, instance.decisions)
         self._dead_walsenders = DeadWalsenders(settings)
@@ -208,9 +210,10 @@ class BackgroundTasks:
         """Return the tasks that a slow API server delays, but neither PostgreSQL nor its volume."""
         instance, owned = self._instance, self._owns_volume
         presence = PeriodicTask("presence", 1.0, self._report_to_kubernetes, after=owned)
+        data = PeriodicTask("annotations", CHORE_S, self._data.update, after=owned)
         return [
             PeriodicTask("certificate", 5.0, self.certificate.check),
-            *([] if instance.settings.self_member.is_reader else [presence]),
+            *([] if instance.settings.self_member.is_reader else [presence, data]),
             PeriodicTask("declared", 5.0, self._read_settings, after=owned, sooner=instance.databases.begins),
         ]
 

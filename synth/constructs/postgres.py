@@ -6,7 +6,7 @@ from cdk8s_plus_33 import k8s
 from constructs import Construct
 
 from synth.constructs import agent_config, rotation_keys, todo
-from synth.constructs.admission.immutable_settings import with_policy_metadata
+from synth.constructs.admission.immutable_settings import storage_annotations, with_policy_metadata
 from synth.constructs.agent_pod import agent_pod
 from synth.constructs.backup_config import backup_mounts, backup_volumes
 from synth.constructs.backup_repository import add_backup_repository
@@ -22,6 +22,7 @@ from synth.constructs.stateful_set import add_stateful_set, volume_claim_templat
 from synth.constructs.volumes import mount
 from synth.settings import Pods, Resources, Settings
 from synth.settings.ports import PORTS
+from synth.settings.prune_protection import APPLIED_FIRST, confirmed_pruning
 from synth.settings.quantity import memory_mb
 
 __all__ = ["SECRET_KEYS", "add_postgres"]
@@ -45,7 +46,9 @@ def add_postgres(chart: Construct, settings: Settings) -> None:
     # password, such as connection URLs.
     add_agent_service_account(chart, settings, NAME, ["get", "patch"], settings.backup.identity)
     config_meta = with_policy_metadata(
-        object_metadata(settings, agent_config.CONFIG_MAP, "kube-flask"), settings
+        object_metadata(settings, agent_config.CONFIG_MAP, "kube-flask"),
+        settings,
+        storage_annotations(settings) | APPLIED_FIRST,
     )
     config = agent_config.data(settings) | expected_objects_file(settings)
     k8s.KubeConfigMap(chart, "config", metadata=config_meta, data=config)
@@ -53,7 +56,7 @@ def add_postgres(chart: Construct, settings: Settings) -> None:
     add_headless_service(chart, settings, NAME, PORTS)
     # The quorum may depend on an unready instance, so it may be evicted only while enough others are healthy.
     add_pod_disruption_budget(chart, settings, NAME, "IfHealthyBudget")
-    nodes_meta = with_policy_metadata(object_metadata(settings, NAME), settings)
+    nodes_meta = with_policy_metadata(object_metadata(settings, NAME), settings, confirmed_pruning(settings))
     postgres = settings.postgres
     add_stateful_set(
         chart,

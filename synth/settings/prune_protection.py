@@ -1,4 +1,4 @@
-"""The annotations that keep Argo CD and Flux from deleting the Namespace, and with it all data."""
+"""The annotations that keep Argo CD and Flux from deleting all data, and Argo CD from syncing a wrong commit."""
 
 from __future__ import annotations
 
@@ -6,13 +6,24 @@ from collections.abc import Mapping
 
 from synth.settings.model import Settings
 
-__all__ = ["NO_PRUNING", "SYNC_OPTIONS", "harmful", "is_copy", "is_protected", "protected"]
+__all__ = [
+    "APPLIED_FIRST",
+    "NO_PRUNING",
+    "SYNC_OPTIONS",
+    "confirmed_pruning",
+    "harmful",
+    "is_copy",
+    "is_protected",
+    "protected",
+]
 
 SYNC_OPTIONS, FLUX_PRUNE = "argocd.argoproj.io/sync-options", "kustomize.toolkit.fluxcd.io/prune"
 NO_PRUNING = {SYNC_OPTIONS: "Prune=false,Delete=false", FLUX_PRUNE: "disabled"}
 """The admission policy is not enough, because these tools may delete it first."""
 HOOKS = ("argocd.argoproj.io/hook", "helm.sh/hook")
 """Argo CD deletes an object that is a hook before each sync."""
+APPLIED_FIRST = {"argocd.argoproj.io/sync-wave": "-1"}
+"""For the agents' ConfigMap. If an admission policy denies it, Argo CD applies and prunes nothing after it."""
 
 
 def is_copy(settings: Settings) -> bool:
@@ -22,6 +33,14 @@ def is_copy(settings: Settings) -> bool:
         and settings.restore.is_requested
         and settings.restore.purpose != "replacement"
     )
+
+
+def confirmed_pruning(settings: Settings) -> dict[str, str]:
+    """Return the annotations of the instances' StatefulSet with which another `name` or `namespace` halts a sync.
+
+    An admission policy could not do that, because Argo CD prunes the policies and the Services at the same time.
+    """
+    return {} if is_copy(settings) else {SYNC_OPTIONS: "Prune=confirm"}
 
 
 def is_protected(annotations: Mapping[str, str]) -> bool:

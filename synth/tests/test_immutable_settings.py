@@ -2,12 +2,15 @@
 
 import pytest
 
+from ha.node.data_annotations import DATA_SITE, DATA_VERSION
+from synth.constructs.admission.immutable_settings import DATA_ANNOTATIONS
 from synth.settings.load import load
 from synth.tests.platform import Platform
 
 WRONG = (
     *("postgres.nodes=1", "cluster_domain=corp.internal", "tls.mode=require"),
     *("site.name=west", "site.first=east", "backup.kind=gcs", "backup.bucket=acme"),
+    *("postgres.version=18", "storage.size=50Gi", "storage.class_name=fast"),
 )
 
 
@@ -16,10 +19,28 @@ def policies(platform):
     return {(doc["kind"], doc["metadata"]["name"]): doc["spec"] for doc in docs}
 
 
-@pytest.mark.parametrize("name", ["postgres-nodes", "postgres-shrink", "tls-mode", "domain-and-site"])
+@pytest.mark.parametrize(
+    "name",
+    ["postgres-nodes", "postgres-shrink", "tls-mode", "domain-and-site", "postgres-version", "new-site"],
+)
 def test_the_default_manifests_guard_the_stateful_set_and_the_config_map(release, name):
     rules = release.one("ValidatingAdmissionPolicy", f"kube-flask-{name}")["spec"]["matchConstraints"]
     assert [rule["resources"] for rule in rules["resourceRules"]] == [["statefulsets"], ["configmaps"]]
+
+
+def test_argo_cd_applies_the_config_map_first_and_asks_before_it_prunes_the_instances(release):
+    def having(key, value):
+        found = (doc for doc in release.docs if doc["metadata"].get("annotations", {}).get(key) == value)
+        return [f"{doc['kind']}/{doc['metadata']['name']}" for doc in found]
+
+    assert having("argocd.argoproj.io/sync-wave", "-1") == ["ConfigMap/ha"]
+    assert having("argocd.argoproj.io/sync-options", "Prune=confirm") == ["StatefulSet/postgres"]
+
+
+def test_the_policies_read_the_annotations_that_the_agents_may_write(release):
+    assert DATA_ANNOTATIONS == (DATA_VERSION, DATA_SITE)
+    limits = str(release.one("ValidatingAdmissionPolicy", "kube-flask-agents-pod-status")["spec"])
+    assert all(key in limits for key in DATA_ANNOTATIONS)
 
 
 @pytest.mark.full

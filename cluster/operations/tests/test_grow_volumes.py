@@ -104,6 +104,9 @@ class Cluster:
             self.claims[rest[1]][0] = patch["spec"]["resources"]["requests"]["storage"]
         return "patched"
 
+    def _annotate(self, words: list[str], rest: list[str], text: Any) -> str:
+        return "annotated"
+
     def _apply(self, words: list[str], rest: list[str], text: Any) -> str:
         self.saved = text
         return "applied"
@@ -163,6 +166,7 @@ def test_claims_and_stateful_set_get_the_new_size_and_nothing_else_changes(
     assert cluster.set["spec"]["template"] == before["spec"]["template"]
     assert cluster.set["metadata"]["managedFields"] == [APPLIED], "the next apply would conflict"
     assert cluster.saved is None
+    assert "annotate configmap ha kube-flask/storage-size-" in cluster.changes
     assert "storage: {size: 20Gi}" in output
     assert "Resizing: the driver is at work" in output
 
@@ -170,7 +174,7 @@ def test_claims_and_stateful_set_get_the_new_size_and_nothing_else_changes(
 def test_resumes_after_an_interruption_at_any_write(cluster: Cluster, run: Run) -> None:
     run("20Gi")
     whole = len(cluster.changes)
-    assert whole == 8
+    assert whole == 9
     for write in range(whole):
         cluster.__init__()  # type: ignore[misc]
         cluster.interrupt = write
@@ -185,7 +189,7 @@ def test_resumes_after_an_interruption_at_any_write(cluster: Cluster, run: Run) 
 
 
 def test_resumes_with_a_different_size_after_an_interruption(cluster: Cluster, run: Run) -> None:
-    for write in range(3, 8):
+    for write in range(3, 9):
         cluster.__init__()  # type: ignore[misc]
         cluster.interrupt = write
         with pytest.raises(KeyboardInterrupt):

@@ -6,11 +6,16 @@
 - `kubectl scale` would change the pods without updating the quorum, the Secrets and the connection limits.
 - Pods that require TLS can talk only to pods that use TLS and present the same certificate.
 - `cluster_domain` is in the instances' and the clients' host names, and `site.name` is recorded on the volumes.
+- An installation with data of its own cannot become a standby site, and an older major version cannot run its data.
+- Kubernetes refuses other volumes only for the StatefulSet, but the ConfigMap has parameters that follow their size.
 
 No policy depends on the setting that it guards: Argo CD and Flux apply the workloads before a new policy.
+Each covers the ConfigMap, which Argo CD applies first (synth/settings/prune_protection.py).
 """
 
 from __future__ import annotations
+
+from collections.abc import Mapping
 
 from cdk8s_plus_33 import k8s
 from constructs import Construct
@@ -18,7 +23,13 @@ from constructs import Construct
 from synth.constructs.admission.policy import add_policy, rule
 from synth.settings import Settings
 
-__all__ = ["NODES_LABEL", "add_immutable_settings_policies", "with_policy_metadata"]
+__all__ = [
+    "DATA_ANNOTATIONS",
+    "NODES_LABEL",
+    "add_immutable_settings_policies",
+    "storage_annotations",
+    "with_policy_metadata",
+]
 
 NODES_LABEL = "kube-flask/nodes"
 """The label with the number of voting instances, on each object whose update would change that number."""
@@ -55,6 +66,13 @@ TLS_MESSAGE = (
 )
 DOMAIN, SITE = "kube-flask/cluster-domain", "kube-flask/site"
 """Annotations on the labelled objects with `cluster_domain` and `site.name`."""
+VERSION, FIRST_SITE = "kube-flask/postgres-version", "kube-flask/first-site"
+"""Annotations on the labelled objects with `postgres.version` and `site.first`."""
+SIZE, CLASS = "kube-flask/storage-size", "kube-flask/storage-class"
+"""Annotations on the ConfigMap with `storage.size`, which `kube-flask grow` removes, and `storage.class_name`."""
+DEFAULT_CLASS = "(default)"
+DATA_VERSION, DATA_SITE = DATA_ANNOTATIONS = ("kube-flask/data-version", "kube-flask/data-site")
+"""Annotations with which each agent describes its data on its pod (ha/node/data_annotations.py)."""
 IS_READY = (
     "params != null && !has(params.metadata.deletionTimestamp) && "
     "params.?status.?conditions.orValue([]).exists(one, one.type == 'Ready' && one.status == 'True')"
@@ -66,20 +84,30 @@ LABELLED = k8s.LabelSelector(
 UPDATES = [rule("apps", ["statefulsets"], "UPDATE"), rule("", ["configmaps"], "UPDATE")]
 
 
-def with_policy_metadata(metadata: k8s.ObjectMeta, settings: Settings) -> k8s.ObjectMeta:
-    """Return the metadata with the labels and annotations that these policies compare."""
+def with_policy_metadata(
+    metadata: k8s.ObjectMeta, settings: Settings, more: Mapping[str, str] | None = None
+) -> k8s.ObjectMeta:
+    """Return the metadata with the labels and annotations that these policies compare, and `more` annotations."""
     labels = {**(metadata.labels or {}), NODES_LABEL: str(settings.postgres.nodes), RESIZABLE: "true"}
     annotations = {**(metadata.annotations or {}), TLS: f"{settings.tls.mode}/{settings.tls_secret}"}
-    annotations |= {DOMAIN: settings.cluster_domain} | (
-        {SITE: settings.site.name} if settings.site.name else {}
-    )
+    annotations |= {DOMAIN: settings.cluster_domain, VERSION: str(settings.postgres.version), **(more or {})}
+    if settings.site.name:
+        annotations[SITE] = settings.site.name
+        # Restored data may replace any site, or be a copy that takes no part in them.
+        if not settings.restore.is_requested and settings.restore.purpose == "auto":
+            annotations[FIRST_SITE] = settings.site.first
     return k8s.ObjectMeta(
         name=metadata.name, namespace=metadata.namespace, labels=labels, annotations=annotations
     )
 
 
+def storage_annotations(settings: Settings) -> dict[str, str]:
+    """Return the ConfigMap's annotations that describe the volumes."""
+    return {SIZE: settings.storage.size, CLASS: settings.storage.class_name or DEFAULT_CLASS}
+
+
 def add_immutable_settings_policies(chart: Construct, settings: Settings) -> None:
-    """Add the policies on the number of instances, TLS mode changes, the domain, the site, and `kubectl scale`."""
+    """Add the policies on the settings, and the one on `kubectl scale`."""
     add_policy(
         chart,
         settings,
@@ -91,6 +119,9 @@ def add_immutable_settings_policies(chart: Construct, settings: Settings) -> Non
     )
     _deny_shrinking(chart, settings)
     _deny_renaming(chart, settings)
+    _deny_older_version(chart, settings)
+    _deny_becoming_a_standby(chart, settings)
+    _deny_other_volumes(chart, settings)
     add_policy(
         chart,
         settings,
@@ -137,6 +168,73 @@ def _deny_renaming(chart: Construct, settings: Settings) -> None:
         f"'the instances and their clients use host names in ' + {old_domain} + ': set cluster_domain back to that; "
         f"if it is wrong, run kubectl -n {settings.namespace} annotate {objects} {DOMAIN}- and apply again'",
     )
+
+
+def _deny_older_version(chart: Construct, settings: Settings) -> None:
+    """The data decides: the setting may go back before `ha upgrade`, and after a restore of the older lineage."""
+    wanted, data = _annotation_of("object", VERSION), _annotation_of("params", DATA_VERSION)
+    add_policy(
+        chart,
+        settings,
+        "postgres-version",
+        objects=_own_labelled(settings),
+        rules=UPDATES,
+        params="Pod",
+        only_if={"changes": _differs(VERSION)},
+        expression=f"!({IS_READY}) || {data} == '' || int({wanted}) >= int({data})",
+        message=f"'the data is from PostgreSQL ' + {data} + ': set postgres.version back to that, or first restore "
+        f"the older lineage with ha restore; {_overrule(settings)}'",
+    )
+
+
+def _deny_becoming_a_standby(chart: Construct, settings: Settings) -> None:
+    """Data that never had a site can only become the first one. Other data can only get its own site back."""
+    wanted, first = (_annotation_of("object", key) for key in (SITE, FIRST_SITE))
+    version, recorded = (_annotation_of("params", key) for key in DATA_ANNOTATIONS)
+    add_policy(
+        chart,
+        settings,
+        "new-site",
+        objects=_own_labelled(settings),
+        rules=UPDATES,
+        params="Pod",
+        only_if={"joins": f"{_annotation_of('oldObject', SITE)} == '' && {first} != ''"},
+        variables={"own": f"{recorded} == '' ? {first} : {recorded}"},
+        expression=f"!({IS_READY}) || {version} == '' || {wanted} == variables.own",
+        message=f"'this installation has data of its own, so it cannot be the site ' + {wanted} + ': set site.name "
+        f"to ' + variables.own + ', or remove site; {_overrule(settings)}'",
+    )
+
+
+def _deny_other_volumes(chart: Construct, settings: Settings) -> None:
+    """Pods without an owner are waiting for a new StatefulSet, which may have another claim template."""
+    old_size, new_size = (_annotation_of(which, SIZE) for which in ("oldObject", "object"))
+    old_class = _annotation_of("oldObject", CLASS)
+    annotate = f"kubectl -n {settings.namespace} annotate configmap/{settings.named('ha')}"
+    add_policy(
+        chart,
+        settings,
+        "storage",
+        objects=_own_labelled(settings),
+        rules=[rule("", ["configmaps"], "UPDATE")],
+        params="Pod",
+        variables={
+            "resized": f"{_differs(SIZE)} && quantity({old_size}).compareTo(quantity({new_size})) != 0",
+            "moved": _differs(CLASS),
+        },
+        expression=f"!(variables.resized || variables.moved) || !({IS_READY}) || "
+        "!has(params.metadata.ownerReferences)",
+        message=f"(variables.resized ? 'set storage.size back to ' + {old_size} + ', or first enlarge the volumes "
+        f"with kube-flask grow' : 'volumes cannot change their StorageClass: ' + ({old_class} == '{DEFAULT_CLASS}' ? "
+        f"'remove storage.class_name' : 'set storage.class_name back to ' + {old_class})) + "
+        f"'; if the StatefulSet already has the new value, run {annotate} {SIZE}- {CLASS}-'",
+    )
+
+
+def _overrule(settings: Settings) -> str:
+    """Return the way out if the agents cannot update their annotations."""
+    pods = f"app.kubernetes.io/name=postgres,app.kubernetes.io/part-of={settings.part_of}"
+    return f"if that is outdated, run kubectl -n {settings.namespace} annotate pods -l {pods} {DATA_VERSION}-"
 
 
 def _deny_kubectl_scale(chart: Construct, settings: Settings) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
+from synth.constructs.admission.immutable_settings import DATA_ANNOTATIONS
 from synth.constructs.admission.policy import add_policy, rule
 from synth.constructs.admission.primary_last import LAST
 from synth.constructs.admission.rollout import AWAY
@@ -62,7 +63,7 @@ def _limit_the_agents(chart: Construct, settings: Settings) -> None:
         "instance": f"request.name in {[settings.named(one) for one in INSTANCES]}",
         "removable": f"oldObject.metadata.?labels[?'{PART_OF}'].orValue('') == '{settings.part_of}' && "
         f"oldObject.metadata.?labels[?'{NAME_LABEL}'].orValue('') in {COMPONENTS}",
-        "annotations": f"variables.instance ? {[AWAY, LAST]} : {[UNREACHABLE]}",
+        "annotations": f"variables.instance ? {[AWAY, LAST, *DATA_ANNOTATIONS]} : {[UNREACHABLE]}",
         "newAnnotations": "object.metadata.?annotations.orValue({})",
         "oldAnnotations": "oldObject.metadata.?annotations.orValue({})",
         "newConditions": "object.status.?conditions.orValue([])",
