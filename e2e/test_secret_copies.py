@@ -24,6 +24,8 @@ WANTED = {
     "roles": {"shop": {"namespaces": [WEB, TAKEN]}, "shop_2": {"twin_of": "shop"}},
 }
 APPLY = "kubectl apply --server-side -f dist"
+PATCH = ("patch", "secret", "db-shop", "--type=merge", "--patch")
+NEW_PASSWORD = json.dumps({"stringData": {"password": "an/other"}})
 COPIED_S = 30
 """The agent reads the Secrets every 5 s, and tries a failed copy again after 10 s."""
 
@@ -51,19 +53,43 @@ def wait_for_copy(shop: Declared, role: str) -> dict[str, str]:
     )
 
 
-def check_the_rights(shop: Declared, kubectl: Kubectl) -> None:
-    agent = f"--as=system:serviceaccount:{shop.namespace}:postgres", f"--namespace={WEB}"
+def refusal(kubectl: Kubectl, agent: str, *command: str) -> str:
+    """Return why the API server would refuse the agents' request in the application's namespace, or ""."""
+    try:
+        kubectl(*command, "--dry-run=server", f"--as={agent}", f"--namespace={WEB}")
+    except Refused as error:
+        return str(error)
+    return ""
+
+
+def check_changes(kubectl: Kubectl, agent: str) -> None:
+    """Check the policy for an existing copy, and the agents' own kind of change."""
+    other = {"apiVersion": "v1", "kind": "ConfigMap", "name": "other", "uid": "1"}
+    for patch, why in (
+        ({"stringData": {"NODE_OPTIONS": "x"}}, "only the keys"),
+        ({"immutable": True}, "only mutable"),
+        ({"metadata": {"finalizers": ["example.com/keep"]}}, "no label or finalizer"),
+        ({"metadata": {"labels": {"a": "b"}}}, "no label or finalizer"),
+        ({"metadata": {"annotations": {"a": "b"}}}, "only the annotations"),
+        ({"metadata": {"annotations": {"kube-flask/copy-of": "a/b"}}}, "only the annotations"),
+        ({"metadata": {"ownerReferences": None}}, "only their Role"),
+        ({"metadata": {"ownerReferences": [other]}}, "only their Role"),
+    ):
+        assert why in refusal(kubectl, agent, *PATCH, json.dumps(patch)), patch
+    assert refusal(kubectl, agent, *PATCH, NEW_PASSWORD) == ""
+
+
+def check_new_secrets(kubectl: Kubectl, agent: str) -> None:
     manifest = BUILD / "declared" / "secret.json"
     account = {"name": "db-shop", "annotations": {"kubernetes.io/service-account.name": "default"}}
     token = {"metadata": account, "type": "kubernetes.io/service-account-token"}
-    for secret, refusal in (({"metadata": {"name": "other"}}, "forbidden"), (token, "type Opaque")):
+    for secret, why in (({"metadata": {"name": "other"}}, "forbidden"), (token, "type Opaque")):
         manifest.write_text(json.dumps({"apiVersion": "v1", "kind": "Secret", **secret}))
         kubectl("delete", "secret", "db-shop", "--ignore-not-found", f"--namespace={WEB}")
-        with pytest.raises(Refused, match=refusal):
-            kubectl("apply", "--server-side", "--dry-run=server", f"--filename={manifest}", *agent)
-    for command in (("get", "secrets"), ("create", "secret", "generic", "other", "--dry-run=server")):
-        with pytest.raises(Refused, match="forbidden"):
-            kubectl(*command, *agent)
+        assert why in refusal(kubectl, agent, "apply", "--server-side", f"--filename={manifest}")
+    assert "forbidden" in refusal(kubectl, agent, "create", "secret", "generic", "other")
+    with pytest.raises(Refused, match="forbidden"):
+        kubectl("get", "secrets", f"--as={agent}", f"--namespace={WEB}")
 
 
 def test_the_copy_follows_the_secret_until_its_role_is_deleted(
@@ -82,13 +108,17 @@ def test_the_copy_follows_the_secret_until_its_role_is_deleted(
         [*kubectl.program, "exec", pod, "--", "ha", "status"], capture_output=True, text=True, check=False
     )
     assert f"in {TAKEN}: another Secret named db-shop" in " ".join(status.stdout.split())
+    agent = f"system:serviceaccount:{shop.namespace}:postgres"
+    with pytest.raises(Refused, match="only their own copy"):
+        kubectl(*PATCH, NEW_PASSWORD, "--dry-run=server", f"--as={agent}", f"--namespace={TAKEN}")
     kubectl("delete", "secret", "db-shop", f"--namespace={TAKEN}")
 
     # This exits with 0 only if nothing has drifted from the manifests.
     shop.run_blocks([APPLY.replace("apply", "diff")])
-    check_the_rights(shop, kubectl)
+    check_changes(kubectl, agent)
+    check_new_secrets(kubectl, agent)
 
-    kubectl("patch", "secret", "db-shop", "--patch", json.dumps({"stringData": {"password": "an/other"}}))
+    kubectl(*PATCH, NEW_PASSWORD)
     assert "an%2Fother" in wait_for_copy(shop, "shop")["DATABASE_URL"]
 
     aim = f"--kubeconfig={settings.kubeconfig} --context={settings.context}"

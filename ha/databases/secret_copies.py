@@ -72,7 +72,11 @@ class Attempt:
 
 
 def may_write(existing: Manifest, source: str, password: bytes) -> bool:
-    """Return whether an existing Secret is our copy of `source`, or an up-to-date one that a user made by hand."""
+    """Return whether an existing Secret is our copy of `source`, or an up-to-date one that a user made by hand.
+
+    The source decides, not the installation's ID. Only one installation at a time can have that namespace and name, so
+    another ID with the same source is a predecessor's, from before a reinstall or a disaster restore.
+    """
     metadata = existing["metadata"]
     if copy_of := (metadata.get("annotations") or {}).get(COPY_OF):
         return bool(copy_of == source)
@@ -135,7 +139,7 @@ class SecretCopies:
                 continue
             is_delivered = last is not None and last.values == values and not last.why
             try:
-                why = self._deliver(namespace, role.secret, login, values, is_delivered=is_delivered)
+                why = self._deliver(namespace, role, login, values, is_delivered=is_delivered)
             except ApiError as error:
                 why = f"{_refusal(error)}; check that the namespace exists, and apply the manifests again"
             again_at = self._clock() + (AGAIN_S if why else CHECK_S)
@@ -149,18 +153,24 @@ class SecretCopies:
         current, _ = self._api.versioned_secret(f"{roles[name].secret}-current")
         return twin if current.get("user") == twin.encode() else name
 
-    def _deliver(self, namespace: str, name: str, login: str, values: Values, *, is_delivered: bool) -> str:
-        """Create or update one copy. Return the reason for leaving it alone, or "". Raises ApiError."""
-        own, path = self._others.own, f"/api/v1/namespaces/{namespace}/secrets/{name}"
+    def _deliver(self, namespace: str, role: Role, login: str, values: Values, *, is_delivered: bool) -> str:
+        """Create or update one copy. Return why it is not complete, or "". Raises ApiError."""
+        own, name = self._others.own, role.secret
+        path = f"/api/v1/namespaces/{namespace}/secrets/{name}"
         source, existing = f"{own}/{name}", self._existing(path)
         if existing and not may_write(existing, source, values[KEY]):
             return f"another Secret named {name} is there; delete it, or remove {namespace} from the settings"
         before = existing.get("data") or {}
         # A pod that has just started may not have the certificate yet, and clients must not lose it meanwhile.
         data = {key: text for key, text in before.items() if key == tls.CA_FILE}
-        data |= {key: base64.b64encode(value).decode() for key, value in values.items()}
+        # The admission policy refuses any other key, which could be an environment variable that runs code.
+        allowed = {KEY, tls.CA_FILE, *role.keys, *before}
+        data |= {key: base64.b64encode(value).decode() for key, value in values.items() if key in allowed}
+        why = ""
+        if left_out := ", ".join(sorted(values.keys() - allowed)):
+            why = f"your own keys are left out until you add them to the copy, with any value: {left_out}"
         if is_delivered and data.items() <= before.items():
-            return ""
+            return why
         owner = self._others.request(
             f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/roles/{own}.{name}"
         )
@@ -173,7 +183,7 @@ class SecretCopies:
         )
         if not data.items() <= before.items():
             log.info("secret %s/%s: has the credentials of the role %s", namespace, name, login)
-        return ""
+        return why
 
     def _existing(self, path: str) -> Manifest:
         try:

@@ -12,8 +12,21 @@ from synth.settings import Settings
 
 __all__ = ["CHARTS", "build"]
 
-FILES = ("namespace", "secret", "postgres", "pgpool", "migration", "todo", "network", "monitoring")
-"""Each part of the two constructs becomes one file, numbered by its position in this list."""
+FILES = (
+    "namespace",
+    "secret",
+    "postgres",
+    "pgpool",
+    "migration",
+    "todo",
+    "network",
+    "monitoring",
+    "secret-copies",
+)
+"""Each part of the two constructs becomes one file, numbered by its position in this list.
+
+Only the last has objects in the applications' namespaces, so that a deployment tool can apply it separately.
+"""
 CHARTS: tuple[tuple[str, AddPart], ...] = tuple(
     (name, (postgres_cluster.PARTS | todo_app.PARTS)[name]) for name in FILES
 )

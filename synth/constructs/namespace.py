@@ -13,6 +13,7 @@ from synth.constructs.admission.namespace_deletion import (
 from synth.constructs.admission.one_platform import add_one_platform_policy
 from synth.constructs.admission.primary_last import add_primary_last_policy
 from synth.constructs.admission.rollout import add_rollout_policy
+from synth.constructs.admission.secret_copies import add_secret_copies_policy
 from synth.constructs.admission.unreachable_pods import add_unreachable_pods_policies
 from synth.constructs.metadata import namespace_labels, platform_annotation
 from synth.settings import Settings
@@ -36,4 +37,5 @@ def add_namespace(chart: Construct, settings: Settings) -> None:
     add_namespace_deletion_policy(chart, settings)
     add_primary_last_policy(chart, settings)
     add_rollout_policy(chart, settings)
+    add_secret_copies_policy(chart, settings)
     add_unreachable_pods_policies(chart, settings)

@@ -18,6 +18,7 @@ from synth.constructs.parts import AddPart, PartsConstruct, as_usage_error
 from synth.constructs.patches import patch_keys
 from synth.constructs.pgpool import READ_ONLY_SERVICE, add_pgpool
 from synth.constructs.postgres import add_postgres
+from synth.constructs.secret_copies import add_secret_copies
 from synth.constructs.secret_job import add_secret_job
 from synth.constructs.shared_namespace import share_namespace
 from synth.constructs.todo import add_todo
@@ -38,6 +39,7 @@ PARTS: dict[str, AddPart] = {
     "pgpool": add_pgpool,
     "network": add_network_policies,
     "monitoring": add_monitoring,
+    "secret-copies": add_secret_copies,
 }
 
 

@@ -6,12 +6,9 @@ tool sees no drift, and deleting the manifests cannot delete the application's n
 
 from __future__ import annotations
 
-from cdk8s import ApiObject, JsonPatch
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.admission.policy import add_policy, rule
-from synth.constructs.api_objects import api_objects_below
 from synth.constructs.metadata import recommended_labels
 from synth.constructs.rbac import RBAC, add_bound_role
 from synth.constructs.role_secrets import other_namespaces, secret_name
@@ -24,7 +21,7 @@ NAME, ACCOUNT = "secret-copies", "postgres"
 
 
 def add_secret_copies(chart: Construct, settings: Settings) -> None:
-    """Add the policy that narrows the rights, then a Role for each copied Secret in each namespace involved."""
+    """Add a Role for each copied Secret in each namespace involved. admission/secret_copies.py narrows them."""
     if not (copied := _copied(settings)):
         return
     if "todo" in copied and settings.todo.enabled:
@@ -33,9 +30,6 @@ def add_secret_copies(chart: Construct, settings: Settings) -> None:
         )
     for line in secret_copy_warnings(settings):
         to_stderr(line)
-    scope = Construct(chart, NAME)
-    if settings.cluster_scoped:
-        _allow_only_opaque_secrets(scope, settings)
     for role, namespaces in copied.items():
         secret = settings.named(secret_name(role))
         # The agent derives the same name. It includes our namespace, as several deployments may serve one application.
@@ -44,7 +38,7 @@ def add_secret_copies(chart: Construct, settings: Settings) -> None:
         write = [_rule("", "secrets", secret, "get", "create", "patch"), _rule(RBAC, "roles", name, "get")]
         for namespace, rules in {settings.namespace: read, **dict.fromkeys(namespaces, write)}.items():
             meta = k8s.ObjectMeta(name=name, namespace=namespace, labels=recommended_labels(settings, NAME))
-            add_bound_role(Construct(scope, f"{role}.{namespace}"), settings, meta, rules, ACCOUNT)
+            add_bound_role(Construct(chart, f"{role}.{namespace}"), settings, meta, rules, ACCOUNT)
 
 
 def secret_copy_warnings(settings: Settings) -> list[str]:
@@ -72,20 +66,3 @@ def _copied(settings: Settings) -> dict[str, list[str]]:
 
 def _rule(group: str, resource: str, name: str, *verbs: str) -> k8s.PolicyRule:
     return k8s.PolicyRule(api_groups=[group], resources=[resource], resource_names=[name], verbs=list(verbs))
-
-
-def _allow_only_opaque_secrets(scope: Construct, settings: Settings) -> None:
-    """Kubernetes fills a Secret of the type service-account-token with the token of any account in its namespace."""
-    account = f"system:serviceaccount:{settings.namespace}:{settings.named(ACCOUNT)}"
-    add_policy(
-        scope,
-        settings,
-        NAME,
-        rules=[rule("", ["secrets"], "CREATE")],
-        only_if={"agent": f"request.userInfo.username == '{account}'"},
-        expression="object.type == 'Opaque'",
-        message="'the agents may create only Secrets of the type Opaque'",
-    )
-    # Cover all namespaces, because `kubectl apply` leaves the Role in one that is removed from the settings.
-    binding: ApiObject = api_objects_below(scope)[-1]
-    binding.add_json_patch(JsonPatch.remove("/spec/matchResources"))

@@ -18,7 +18,6 @@ from synth.constructs.metadata import object_metadata
 from synth.constructs.pod import CONFIG_DIR, container_resources, pod_spec
 from synth.constructs.rbac import add_role
 from synth.constructs.role_secrets import first_host, identities, key_templates
-from synth.constructs.secret_copies import add_secret_copies
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
 from synth.constructs.volumes import config_volume, mount, tmp_volume
 from synth.settings import Settings
@@ -38,7 +37,7 @@ def keys(settings: Settings) -> list[str]:
 
 
 def add_secret_job(chart: Construct, settings: Settings) -> None:
-    """Add the Job with its script and RBAC, the Jobs for the TLS certificate, and the rights to copy Secrets."""
+    """Add the Job with its script and RBAC, and the Jobs for the TLS certificate."""
     script = {file.name: file.read_text() for file in (SCRIPT, MODULE)}
     script[LOGINS] = json.dumps(_other_secrets(settings), indent=2) + "\n"
     script[ROLE_KEYS] = json.dumps(key_templates(settings, first_host(settings)), indent=2) + "\n"
@@ -59,7 +58,6 @@ def add_secret_job(chart: Construct, settings: Settings) -> None:
     )
     add_job(chart, settings, NAME, pod, pod_settings, backoff_limit=BACKOFF_LIMIT, config=script)
     add_certificates(chart, settings)
-    add_secret_copies(chart, settings)
 
 
 def _other_secrets(settings: Settings) -> dict[str, dict[str, str]]:

@@ -72,6 +72,8 @@ PREDEFINED = (
     *("pg_use_reserved_connections", "pg_write_all_data"),
 )
 """The predefined PostgreSQL roles that may be granted."""
+SYSTEM_NAMESPACE = re.compile(r"kube-(system|public|node-lease)|openshift(-.*)?|gke-managed-.*")
+"""The namespaces of Kubernetes and its distributions, whose service accounts and Secrets control the cluster."""
 UNSAFE = ("pg_execute_server_program", "pg_read_server_files", "pg_write_server_files")
 """A member of these roles can read every password in the pod."""
 
@@ -151,7 +153,7 @@ def validate_databases(
     major: int = DEFAULT,
 ) -> None:
     """Validate databases and roles against each other and the installed packages. Raises SettingsError."""
-    _check_namespace_count(roles)
+    _check_namespaces(roles)
     for name, database in databases.items():
         where = f"databases.{name}"
         require(name not in RESERVED_DATABASES, where, "is a reserved database name; choose another name")
@@ -207,12 +209,15 @@ def granted_roles(name: str, roles: Mapping[str, Role]) -> set[str]:
     return found
 
 
-def _check_namespace_count(roles: Mapping[str, Role]) -> None:
+def _check_namespaces(roles: Mapping[str, Role]) -> None:
     namespaces: set[str] = set()
     for name, role in roles.items():
         namespaces.update(role.namespaces)
         why = f"brings the namespaces with copies of Secrets to {len(namespaces):,}; the limit is {MAX_NAMESPACES}"
         require(len(namespaces) <= MAX_NAMESPACES, f"roles.{name}.namespaces", why)
+        for one in role.namespaces:
+            why = f"names {one}, a system namespace in which the instances must have no rights; use another"
+            require(not SYSTEM_NAMESPACE.fullmatch(one), f"roles.{name}.namespaces", why)
 
 
 def _check_not_owners(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None:

@@ -1,9 +1,12 @@
 """The setting `roles.NAME.namespaces`: its rights, its warnings and its errors."""
 
+import json
+
 import pytest
 from cdk8s import App, Chart
 
 from ha.databases.declared import Declared
+from ha.databases.secret_copies import COPY_OF, LOGIN, OWNER
 from synth.constructs import agent_config
 from synth.constructs.postgres_cluster import PostgresCluster
 from synth.constructs.secret_copies import secret_copy_warnings
@@ -26,11 +29,19 @@ def test_the_right_in_the_applications_namespace_covers_one_secret():
     ]
     assert binding["subjects"] == [{"kind": "ServiceAccount", "name": "a-postgres", "namespace": "pg"}]
     policy, everywhere = [doc for doc in docs if doc["metadata"]["name"] == "pg.a-secret-copies"]
-    assert docs.index(everywhere) < docs.index(role)
+    assert everywhere in [one.to_json() for one in cluster.parts["namespace"]]
+    assert list(cluster.parts)[-1] == "secret-copies"
+    assert [one.to_json() for one in cluster.parts["secret-copies"]][-2:] == [role, binding]
     assert "system:serviceaccount:pg:a-postgres" in policy["spec"]["matchConditions"][0]["expression"]
     assert "matchResources" not in everywhere["spec"]
     assert [doc["metadata"]["name"] for doc in docs if doc["kind"] in ("Namespace", "Secret")] == ["pg"]
     assert Declared.parse(agent_config.data(cluster.settings)).roles["shop"].namespaces == ("web",)
+
+
+def test_the_policy_is_always_installed_and_admits_the_agents_annotations(release):
+    spec = release.one("ValidatingAdmissionPolicy", "kube-flask-secret-copies")["spec"]
+    assert spec["matchConstraints"]["resourceRules"][0]["operations"] == ["CREATE", "UPDATE"]
+    assert json.dumps([COPY_OF, LOGIN, OWNER]) in spec["variables"][-1]["expression"]
 
 
 @pytest.mark.parametrize(
@@ -51,6 +62,8 @@ def test_warnings(more, says):
     ("roles", "says"),
     [
         ({"shop": {"namespaces": ["Web"]}}, "roles.shop.namespaces.* a namespace"),
+        ({"shop": {"namespaces": ["kube-system"]}}, "roles.shop.namespaces names kube-system, a system"),
+        ({"shop": {"namespaces": ["web", "openshift-config"]}}, "names openshift-config, a system"),
         ({"two": {"twin_of": "shop", "namespaces": ["web"]}}, "roles.two.namespaces is set for a twin"),
         ({"todo": {"namespaces": ["web"]}}, "roles.todo.namespaces .* has no Secret"),
     ],

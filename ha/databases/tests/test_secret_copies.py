@@ -166,3 +166,20 @@ def test_a_copy_of_the_installation_writes_no_secret(world):
     world.copies.owner = lambda: "ours"
     world.refresh(0)
     assert world.others.copy["metadata"]["annotations"]["kube-flask/owner"] == "ours"
+
+
+def test_a_successor_in_the_same_place_takes_over_the_copy_and_another_installation_does_not(world):
+    world.refresh()
+    world.secrets["db-shop"], world.copies.owner = (stored("new"), True), lambda: "reinstalled"
+    assert world.refresh() == stored("new")
+    assert world.others.copy["metadata"]["annotations"]["kube-flask/owner"] == "reinstalled"
+    world.secrets["db-shop"], world.others.own = (stored("clone"), True), "elsewhere"
+    assert world.refresh() == stored("new")
+
+
+def test_a_users_own_key_is_copied_only_once_the_copy_has_it(world):
+    world.secrets["db-shop"] = stored("x") | {"NODE_OPTIONS": b"mine"}, False
+    assert world.refresh() == stored("x")
+    assert world.copies.problems.lines[0].endswith("with any value: NODE_OPTIONS")
+    world.others.copy["data"]["NODE_OPTIONS"] = ""
+    assert (world.refresh(AGAIN_S)["NODE_OPTIONS"], world.copies.problems.lines) == (b"mine", ())
