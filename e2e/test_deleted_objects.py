@@ -1,7 +1,10 @@
-"""The status commands name a deleted object, and the next apply brings it back."""
+"""The status commands name a deleted object, and the next apply or `ha secrets` brings it back."""
 
+import json
 import subprocess
 import sys
+import time
+from collections.abc import Iterator
 
 import pytest
 
@@ -10,9 +13,25 @@ from chaos.targets.kind import KindTarget
 from cluster.deploy import APPLY
 from cluster.manifests import folder
 from cluster.settings import Settings
+from e2e.clients.declared import Declared, declared
+from e2e.clients.page import sections
+from e2e.conftest import BUILD
+from e2e.support.documented import ROOT
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, status
+from e2e.support.platform import primary, status, wait_healthy
 from e2e.support.waiting import eventually
+
+SECRETS = ("kube-flask", "kube-flask-backup", "db-shop")
+APPLY_DIST = "kubectl apply --server-side -f dist"
+JOB, INSTANCES = (f"--selector=app.kubernetes.io/name={name}" for name in ("create-secret", "postgres"))
+KUBELET_S = 100
+"""The kubelet updates a pod's volumes within 90 s, and usually at once if the pod is annotated."""
+
+
+def kube_flask_status(settings: Settings) -> subprocess.CompletedProcess[str]:
+    cluster = (f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}")
+    command = [sys.executable, "-m", "cluster", "status", *cluster, f"--namespace={settings.namespace}"]
+    return subprocess.run(command, cwd=settings.root, capture_output=True, text=True, check=False)
 
 
 @pytest.mark.full
@@ -59,15 +78,9 @@ def test_kube_flask_status_names_deleted_objects_of_any_kind(
         *("StatefulSet/postgres", "PodDisruptionBudget/pgpool", "CronJob/certificates", "Service/pgpool-ro"),
         *("RoleBinding/create-secret", f"ValidatingAdmissionPolicyBinding/{settings.namespace}-primary-last"),
     ]
-    cluster = (f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}")
-    command = [sys.executable, "-m", "cluster", "status", *cluster, f"--namespace={settings.namespace}"]
-
-    def run() -> subprocess.CompletedProcess[str]:
-        return subprocess.run(command, cwd=settings.root, capture_output=True, text=True, check=False)
-
     try:
         kubectl("delete", *deleted, "--cascade=orphan")
-        done, why = run(), status(kubectl, primary(target).name)["why"]
+        done, why = kube_flask_status(settings), status(kubectl, primary(target).name)["why"]
     finally:
         kubectl(*APPLY[settings.preset], f"--filename={folder(settings)}")
     missing = done.stdout.partition("problem: missing: ")[2].partition("\n")[0]
@@ -76,4 +89,78 @@ def test_kube_flask_status_names_deleted_objects_of_any_kind(
     )
     assert any("the Service pgpool-ro is missing" in text for text in why)
     assert any("the StatefulSet postgres is missing" in text for text in why)
-    eventually(run, lambda done: done.returncode == 0, within=DEADLINES.healthy)
+    eventually(
+        lambda: kube_flask_status(settings), lambda done: done.returncode == 0, within=DEADLINES.healthy
+    )
+
+
+@pytest.fixture
+def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
+    """Declare a database. Afterwards, put back any Secret that a failed test has left deleted."""
+    commands = [f"{sys.executable} -m kube_flask synth --settings my.yaml", APPLY_DIST]
+    with declared(target, kubectl, settings, {"databases": {"shop": {}}}, commands) as found:
+        saved = kubectl.get("secret", *SECRETS)
+        yield found
+        for secret in saved:
+            name, file = secret["metadata"]["name"], BUILD / "declared" / "secret.json"
+            if not kubectl("get", "secret", name, "--ignore-not-found", "--output=name"):
+                metadata = {"name": name, "labels": secret["metadata"].get("labels", {})}
+                file.write_text(json.dumps(secret | {"metadata": metadata}))
+                kubectl("create", f"--filename={file}")
+                file.unlink()
+
+
+def wait_for_volumes(kubectl: Kubectl, condition: str) -> None:
+    """Wait until a shell condition holds in every instance's pod."""
+    for pod in kubectl("get", "pods", INSTANCES, "--output=name").split():
+
+        def check(pod: str = pod) -> str:
+            kubectl("annotate", pod, "--overwrite", f"e2e/volumes={time.time()}")
+            return kubectl("exec", pod, "--container=postgres", "--", "sh", "-c", f"{condition} && echo yes")
+
+        eventually(check, bool, within=KUBELET_S)
+
+
+@pytest.mark.full
+@pytest.mark.only_on("kind")
+def test_deleted_secrets_are_named_not_generated_again_and_restored_as_the_manual_says(
+    shop: Declared, target: KindTarget, settings: Settings, kubectl: Kubectl
+) -> None:
+    def values() -> list[dict[str, str]]:
+        return [one["data"] for one in kubectl.get("secret", *SECRETS)]
+
+    leader, before = primary(target).name, values()
+    wait_for_volumes(kubectl, "grep -q db-shop /etc/kube-flask/config/objects.json")
+    # The record on the claims is the Job's last step.
+    eventually(
+        lambda: json.dumps(kubectl.get("pvc", "data-postgres-0")), lambda seen: "db-shop" in seen, within=30
+    )
+    kubectl("delete", "secret", *SECRETS)
+
+    why, done = " ".join(status(kubectl, leader)["why"]), kube_flask_status(settings)
+    missing = done.stdout.partition("problem: missing: ")[2].partition("\n")[0]
+    assert [name for name in SECRETS if f"the Secret {name} is missing" not in why] == []
+    assert (done.returncode, set(missing.split(", "))) == (1, {f"Secret {name}" for name in SECRETS}), done
+
+    kubectl("delete", "job", JOB, "--cascade=foreground")
+    shop.run_blocks([APPLY_DIST])
+    eventually(
+        lambda: kubectl("logs", JOB, "--tail=-1"),
+        lambda log: all(f"/{name} is missing, and is not generated again" in log for name in SECRETS),
+        within=DEADLINES.command,
+    )
+    assert kubectl("get", "secret", *SECRETS, "--ignore-not-found", "--output=name") == ""
+
+    wait_for_volumes(kubectl, "test ! -e /etc/kube-flask/backup/password")
+    restore = sections(ROOT / "docs" / "how-to" / "operations.md")["Restore a deleted Secret"][0]
+    shop.run_blocks([f"set -o pipefail\n{restore.text}"])
+    # A failed comparison must not print the passwords.
+    is_same = values() == before
+    assert is_same
+
+    standby = next(name for name in ("postgres-2", "postgres-1") if name != leader)
+    kubectl("delete", "pod", standby)
+    wait_for_volumes(kubectl, "test -e /etc/kube-flask/backup/password")
+    wait_healthy(target)
+    assert shop.query("shop", "SELECT current_user") == [("shop",)]
+    eventually(lambda: kubectl.get("jobs", JOB)[0]["status"].get("succeeded"), bool, within=DEADLINES.healthy)

@@ -46,6 +46,14 @@ def _add_cluster_commands(commands: Subparsers) -> None:
         "reconnect", help="recycle PgBouncer's server connections, each after its current transaction"
     )
     reconnect.add_argument("database", nargs="?", metavar="DATABASE", help="default: all databases")
+    secrets = commands.add_parser(
+        "secrets", help="print deleted Secrets with the values that the pods still have"
+    )
+    secrets.add_argument(
+        "action",
+        choices=("export", "recover"),
+        help="export: print a pooler pod's passwords; recover: read those in a PostgreSQL pod, and print the Secrets",
+    )
     unlock = commands.add_parser(
         "unlock", help="promote this instance without a quorum; can lose data, and asks for confirmation"
     )
@@ -192,6 +200,10 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
             from ha.commands.reconnect import reconnect
 
             return reconnect(settings, args.database)
+        case "secrets":
+            from ha.commands.recover_secrets import export, recover
+
+            return export(settings) if args.action == "export" else recover(settings)
         case "unlock":
             from ha.commands.unlock import unlock
 

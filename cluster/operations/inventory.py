@@ -1,9 +1,11 @@
 """Find the objects of the applied manifests that are missing or have no ready pod.
 
-synth lists every object in the file inventory.json of the agents' ConfigMap (synth/constructs/expected_objects.py).
+synth lists every object in the file inventory.json of the agents' ConfigMap (synth/constructs/expected_objects.py),
+and the Secrets that they use in its file objects.json.
 """
 
 import json
+import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -54,7 +56,34 @@ def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
         existing = dict(
             zip(resources, threads.map(partial(_existing, kubectl, entries), resources), strict=True)
         )
-    return compare(entries, existing, kubectl.get("services,pods", installation.selector())["items"])
+    secrets = json.loads(config.get("data", {}).get("objects.json", "{}")).get("secrets", {})
+    return [
+        *_missing_secrets(installation, kubectl, secrets),
+        *compare(entries, existing, kubectl.get("services,pods", installation.selector())["items"]),
+    ]
+
+
+def _missing_secrets(
+    installation: Installation, kubectl: Kubectl, by_kind: Mapping[str, Sequence[str]]
+) -> list[Problem]:
+    """Return the deleted Secrets, grouped by their remedy."""
+    entries = [Entry("Secret", "", name) for names in by_kind.values() for name in names]
+    if not entries:
+        return []
+    if (existing := _existing(kubectl, entries, "secret")) is None:
+        return compare(entries, {"secret": None}, ())
+    ours = shlex.join(["kubectl", *installation.program[1:], "-n", installation.namespace])
+    recover = (
+        "restore the values from the running pods, before those are replaced",
+        f"{ours} exec deploy/{installation.named('pgpool')} -- ha secrets export | "
+        f"{ours} exec -i sts/{installation.named('postgres')} -- ha secrets recover | {ours} create -f -",
+    )
+    remedies = dict.fromkeys(("passwords", "passphrase", "role"), recover) | {"issued": (APPLY, "")}
+    missing: dict[tuple[str, str], list[str]] = {}
+    for kind, names in by_kind.items():
+        for name in sorted(set(names) - existing):
+            missing.setdefault(remedies.get(kind, ("create it again", "")), []).append(f"Secret {name}")
+    return [Problem(f"missing: {', '.join(names)}", *remedy) for remedy, names in missing.items()]
 
 
 def _existing(kubectl: Kubectl, entries: Sequence[Entry], resource: str) -> set[str] | None:

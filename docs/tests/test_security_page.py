@@ -80,13 +80,14 @@ def test_the_table_of_permissions_matches_the_roles(objects: list[Doc]) -> None:
     bindings = [doc for doc in objects if doc["kind"] == "RoleBinding"]
     assert {binding["roleRef"]["kind"] for binding in bindings} == {"Role"}
     rights = {
-        (subject["name"], verb, resource, re.sub(r"-\d$", "-N", re.sub("-[0-9a-f]{10}$", "-HASH", name)))
+        (subject["name"], verb, resource, SETTINGS.get(general, general))
         for binding, role in product(bindings, roles)
         if binding["roleRef"]["name"] == role["metadata"]["name"]
         for subject, rule in product(binding["subjects"], role["rules"])
         for verb, resource, name in product(
             rule["verbs"], rule["resources"], rule.get("resourceNames", [ALL])
         )
+        for general in [re.sub(r"-\d$", "-N", re.sub("-[0-9a-f]{10}$", "-HASH", name))]
     }
     documented = table("Rights in Kubernetes", 4)
     assert {(row[0], row[0]) for row in documented} == set(users)

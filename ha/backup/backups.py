@@ -19,7 +19,7 @@ from ha.backup.catalog import Backup, Stanza, newest_history, sound, stanza_of
 from ha.backup.completeness import Completeness, assess
 from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import began
-from ha.backup.pgbackrest import SESSION, failed, stored_segments
+from ha.backup.pgbackrest import SESSION, failed, save_passphrase, stored_segments
 from ha.backup.schedule import due, rescheduled
 from ha.backup.succession import installation_of, left_behind
 from ha.base.process import CommandFailed, back_off_s
@@ -161,6 +161,7 @@ class Backups:
     def tick(self) -> None:
         """Make a backup if one is due; back off after a failure."""
         try:
+            save_passphrase(self._settings.run)
             self.run_once()
         except (CommandFailed, psycopg2.Error, SettingsError, OSError, ValueError) as error:
             self._record_failure(failed(error))

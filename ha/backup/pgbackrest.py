@@ -56,6 +56,7 @@ __all__ = [
     "FOLDER",
     "FOLDER_DIGITS",
     "MOUNTED",
+    "SAVED_PASSPHRASE",
     "SESSION",
     "PgBackRest",
     "Stored",
@@ -63,6 +64,7 @@ __all__ = [
     "failed",
     "passphrase",
     "repository_path",
+    "save_passphrase",
     "store_keys",
     "stored_segments",
 ]
@@ -74,6 +76,8 @@ PUBLIC_CAS = "/etc/ssl/certs"
 PASSPHRASE = "password"
 FOLDER = "pgbackrest"
 """pgBackRest's folder inside the run folder."""
+SAVED_PASSPHRASE = "backup-passphrase"
+"""The file in the run folder, which is in memory, from which `ha secrets recover` takes the passphrase."""
 FOLDER_DIGITS = 16
 """pgBackRest stores a segment in a folder that is named for this many first digits of the segment's name."""
 SILENT_S = 20
@@ -122,6 +126,13 @@ def passphrase(mounted: Path = MOUNTED) -> str:
             "backups that were encrypted with another passphrase cannot be read"
         )
     return text
+
+
+def save_passphrase(run_folder: Path, mounted: Path = MOUNTED) -> None:
+    """Copy the passphrase, because the kubelet removes the mounted file if its Secret is deleted."""
+    saved, text = run_folder / SAVED_PASSPHRASE, _value(mounted, PASSPHRASE)
+    if text.strip() and not (saved.exists() and saved.read_bytes() == text.encode()):
+        put(saved, text)
 
 
 def _value(mounted: Path, name: str) -> str:

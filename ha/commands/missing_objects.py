@@ -1,4 +1,4 @@
-"""Find the Services, workloads, ConfigMaps and certificate Secrets that have been deleted, for `ha status`.
+"""Find the Services, workloads, ConfigMaps and Secrets that have been deleted, for `ha status`.
 
 The list of objects comes from the mounted ConfigMap, whose files outlast its deletion. Only the API server's answer
 "not found" makes an object missing. A refusal or a timeout does not.
@@ -20,11 +20,15 @@ from ha.failover.rollout_order import Pods
 from ha.net import tls
 from ha.net.kubernetes import ApiError
 
-__all__ = ["MissingObjects"]
+__all__ = ["EXPECTED", "READABLE", "MissingObjects"]
 
 EXPECTED = CONFIG.with_name("objects.json")
 WITHIN_S = 2.0
 APPLY = "apply the manifests again (kubectl apply --server-side -f dist)"
+RECOVERABLE = ("passwords", "passphrase", "role")
+"""The kinds of Secrets in objects.json whose values outlast their deletion in the running pods."""
+READABLE = ("passwords", "passphrase", "credentials", "certificate", "other", "role")
+"""The kinds that the instances may read. The roles come last, because there may be hundreds."""
 KINDS = {
     "services": "Service",
     "stateful_sets": "StatefulSet",
@@ -61,9 +65,6 @@ class MissingObjects:
                 self._found.append(found)
 
     def _missing(self, expected: Mapping[str, Any]) -> Iterator[tuple[str, bool]]:
-        # The kubelet empties the volume of an optional Secret that does not exist.
-        if (own := expected.get("own_secret")) and not (tls.MOUNTED / "tls.crt").exists():
-            yield f"the Secret {own} (tls.secret) is missing or has no tls.crt: create it again", False
         for key, kind in KINDS.items():
             for name in expected.get(key, ()):
                 if self._exists(kind, name) is False:
@@ -76,7 +77,16 @@ class MissingObjects:
         # The agents may not read these Secrets. Each owns a ConfigMap of the same name, which is deleted with it.
         for name in expected.get("marked_secrets", ()):
             if self._exists("ConfigMap", name) is False:
-                yield f"the Secret {name} or the ConfigMap that it owns is missing: {APPLY}", False
+                yield f"the Secret {name} or the ConfigMap that it owns is missing: {APPLY}", True
+        own = expected.get("own_secret")
+        for kind in READABLE:
+            for name in expected.get("secrets", {}).get(kind, ()):
+                if self._exists("Secret", name) is False:
+                    own = "" if own == name else own
+                    remedy = _recovery(expected) if kind in RECOVERABLE else "create it again"
+                    yield f"the Secret {name} is missing: {remedy}", True
+        if own and not (tls.MOUNTED / "tls.crt").exists():
+            yield f"the Secret {own} (tls.secret) is missing or has no tls.crt: create it again", False
 
     def _exists(self, kind: str, name: str) -> bool | None:
         """Return whether an object exists, or None if the request is refused. Raises ApiError without an answer."""
@@ -90,3 +100,12 @@ class MissingObjects:
                 raise
             return False if error.status == HTTPStatus.NOT_FOUND else None
         return True
+
+
+def _recovery(expected: Mapping[str, Any]) -> str:
+    kubectl = f"kubectl -n {expected['namespace']}"
+    return (
+        f"restore it before the pods are replaced: {kubectl} exec deploy/{expected['deployments'][0]} -- "
+        f"ha secrets export | {kubectl} exec -i sts/{expected['stateful_sets'][0]} -- ha secrets recover | "
+        f"{kubectl} create -f -"
+    )

@@ -1,6 +1,7 @@
 """Create kube-flask's Secret and one Secret per role, with generated passwords. Existing values are never changed.
 
-A Job runs this script from a ConfigMap, so it may use only Python's standard library. It also runs unbound_claims.py.
+A Job runs this script from a ConfigMap, so it may use only Python's standard library. It also runs unbound_claims.py,
+and used_secrets.py, which keeps it from replacing a deleted Secret.
 """
 
 from __future__ import annotations
@@ -21,9 +22,10 @@ from pathlib import Path
 from typing import Any
 
 if __package__:
-    from synth.constructs import unbound_claims
+    from synth.constructs import unbound_claims, used_secrets
 else:
     import unbound_claims  # type: ignore[import-not-found, no-redef]
+    import used_secrets  # type: ignore[import-not-found, no-redef]
 
 PART_OF = "kube-flask"
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -196,13 +198,38 @@ def main(argv: list[str]) -> None:
     # Python 3.13's strict mode requires an Authority Key Identifier, which some clusters' certificates lack.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     api = Api(server(dict(os.environ)), (ACCOUNT / "token").read_text().strip(), context)
-    print(ensure(api, args.namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
     logins, shared = (json.loads(file.read_text()) if file else {} for file in (args.logins, args.role_keys))
-    for name, keys in wanted_secrets(logins, shared).items():
-        password = existing_password(api, args.namespace, args.secret, keys["user"]) or new_password()
-        print(ensure(api, args.namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
-    for line in unbound_claims.replace(api.call, args.namespace, dict(one.split("=") for one in args.claim)):
+    run(api, args, wanted_secrets(logins, shared))
+
+
+def run(api: Api, args: argparse.Namespace, others: dict[str, dict[str, str]]) -> None:
+    """Create or validate each Secret. Raises SystemExit, for a deleted Secret only after the other work is done."""
+    namespace, claims = args.namespace, dict(one.split("=") for one in args.claim)
+    deleted = {
+        name: why
+        for name, why in used_secrets.refusals(api.call, namespace, claims, args.secret).items()
+        if name in (args.secret, *others)
+        and api.call("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")[0] != 200
+    }
+    if args.secret not in deleted:
+        print(ensure(api, namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
+    for name, keys in others.items():
+        if name not in deleted:
+            password = existing_password(api, namespace, args.secret, keys["user"]) or new_password()
+            print(ensure(api, namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
+    for line in unbound_claims.replace(api.call, namespace, claims):
         print(line)
+    for line in used_secrets.record(
+        api.call, namespace, claims, [args.secret, *others], f"{args.secret}-backup"
+    ):
+        print(line)
+    if deleted:
+        raise SystemExit(
+            "\n".join(
+                f"secret {namespace}/{name} is missing, and is not generated again: {why}"
+                for name, why in deleted.items()
+            )
+        )
 
 
 if __name__ == "__main__":

@@ -2,18 +2,20 @@
 
 Both are files of the agents' ConfigMap. `kube-flask status` checks every object of inventory.json with the user's
 rights (cluster/operations/inventory.py). `ha status` checks objects.json, which has what clients and a failover need,
-with the agents' rights (ha/commands/missing_objects.py).
+with the agents' rights (ha/commands/missing_objects.py). No manifest contains a Secret, so objects.json lists those
+that the manifests refer to, and both commands check them.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from cdk8s import ApiObject, JsonPatch
 from cdk8s_plus_33 import k8s
 
+from synth.constructs import backup_config, role_secrets
 from synth.settings import Settings
 
 __all__ = ["expected_objects_file", "expected_objects_rules", "issued_secrets", "record_objects"]
@@ -40,6 +42,9 @@ def expected_objects_file(settings: Settings, manifests: Sequence[Manifest] = ()
         "services_of_deployments": _todo(settings),
         "marked_secrets": issued_secrets(settings),
         "own_secret": settings.tls.secret,
+        "secrets": _secrets_by_kind(settings, manifests),
+        "namespace": settings.namespace,
+        "part_of": settings.part_of,
     }
     return {"objects.json": json.dumps(expected) + "\n"}
 
@@ -73,14 +78,60 @@ def record_objects(settings: Settings, objects: Sequence[ApiObject], *, is_clust
 
 
 def _core_rules(settings: Settings, manifests: Sequence[Manifest]) -> list[dict[str, list[str]]]:
-    """Return the RBAC rules for the Services and ConfigMaps of objects.json. They give no access to any Secret."""
+    """Return the RBAC rules for the Services, ConfigMaps and Secrets of objects.json.
+
+    They cover only Secrets that the instances mount anyway, and not the issued one, which also has the CA's key.
+    """
+    [instances] = [
+        doc
+        for doc in manifests
+        if (doc["kind"], doc["metadata"]["name"]) == ("StatefulSet", settings.named("postgres"))
+    ]
+    mounted = set(_referenced(instances["spec"]["template"]["spec"]["volumes"])) - set(
+        issued_secrets(settings)
+    )
     # Always include the read replicas' Service, so that scaling needs no RBAC change.
     services = {*_names(manifests, "Service"), *_todo(settings), settings.named(READERS)}
     config_maps = {*_names(manifests, "ConfigMap"), *issued_secrets(settings)}
     return [
         {"apiGroups": [""], "resources": [resource], "resourceNames": sorted(names), "verbs": ["get"]}
-        for resource, names in (("services", services), ("configmaps", config_maps))
+        for resource, names in (("services", services), ("configmaps", config_maps), ("secrets", mounted))
     ]
+
+
+def _secrets_by_kind(settings: Settings, manifests: Sequence[Manifest]) -> dict[str, list[str]]:
+    """Return the Secrets that the manifests refer to, by the kind that decides how a deleted one is recovered."""
+    kinds = {
+        settings.images.pull_secret: "pull",
+        settings.backup.credentials: "credentials",
+        settings.tls.secret: "certificate",
+        **dict.fromkeys(issued_secrets(settings), "issued"),
+        **dict.fromkeys(role_secrets.identities(settings), "role"),
+        backup_config.secret_name(settings): "passphrase",
+        settings.secret: "passwords",
+    }
+    # The Roles for copies also name a Secret that exists only after a rotation.
+    own = [
+        doc for doc in manifests if doc["metadata"]["labels"].get("app.kubernetes.io/name") != "secret-copies"
+    ]
+    found: dict[str, list[str]] = {}
+    for name in sorted(set(_referenced(own))):
+        found.setdefault(kinds.get(name, "other"), []).append(name)
+    return found
+
+
+def _referenced(value: Any, field: str = "") -> Iterator[str]:
+    """Yield the name of each Secret that a part of a manifest mounts, reads into variables, or grants a right on."""
+    if isinstance(value, list):
+        for one in value:
+            yield from _referenced(one, field)
+    elif isinstance(value, dict):
+        if field in ("secret", "secretRef", "secretKeyRef", "imagePullSecrets"):
+            yield value.get("secretName") or value["name"]
+        elif field == "rules" and "secrets" in value.get("resources", ()):
+            yield from value.get("resourceNames", ())
+        for key, one in value.items():
+            yield from _referenced(one, key)
 
 
 def _entry(doc: Manifest, manifests: Sequence[Manifest]) -> dict[str, Any]:

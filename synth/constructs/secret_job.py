@@ -26,7 +26,7 @@ __all__ = ["add_secret_job", "keys"]
 
 NAME = "create-secret"
 SCRIPT = Path(__file__).parent / "create_secret.py"
-MODULE = SCRIPT.with_name("unbound_claims.py")
+MODULES = (SCRIPT.with_name("unbound_claims.py"), SCRIPT.with_name("used_secrets.py"))
 LOGINS, ROLE_KEYS = "logins.json", "role-keys.json"
 BACKOFF_LIMIT = 10
 
@@ -38,7 +38,7 @@ def keys(settings: Settings) -> list[str]:
 
 def add_secret_job(chart: Construct, settings: Settings) -> None:
     """Add the Job with its script and RBAC, and the Jobs for the TLS certificate."""
-    script = {file.name: file.read_text() for file in (SCRIPT, MODULE)}
+    script = {file.name: file.read_text() for file in (SCRIPT, *MODULES)}
     script[LOGINS] = json.dumps(_other_secrets(settings), indent=2) + "\n"
     script[ROLE_KEYS] = json.dumps(key_templates(settings, first_host(settings)), indent=2) + "\n"
     meta = object_metadata(settings, NAME)
@@ -89,13 +89,16 @@ def _claims(settings: Settings) -> dict[str, str]:
 
 
 def _claim_rules(settings: Settings) -> list[k8s.PolicyRule]:
-    """Allow replacing these claims and their pods. A dry run needs the permission to create."""
+    """Allow annotating these claims, and replacing them and their pods. A dry run needs the permission to create."""
     claims, verbs = _claims(settings), ["get", "delete"]
     owners = sorted({pod.rpartition("-")[0] for pod in claims.values()})
     return [
         k8s.PolicyRule(api_groups=[""], resources=["persistentvolumeclaims"], verbs=["create"]),
         k8s.PolicyRule(
-            api_groups=[""], resources=["persistentvolumeclaims"], resource_names=list(claims), verbs=verbs
+            api_groups=[""],
+            resources=["persistentvolumeclaims"],
+            resource_names=list(claims),
+            verbs=[*verbs, "patch"],
         ),
         k8s.PolicyRule(
             api_groups=[""], resources=["pods"], resource_names=list(claims.values()), verbs=verbs

@@ -1,12 +1,14 @@
 """The status commands name every object of the manifests that is deleted or has no ready pod."""
 
 import json
+import re
 
 import pytest
 
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import inventory
 from cluster.operations.installation import Installation, select
+from ha.commands.missing_objects import READABLE
 from synth.settings.load import load
 from synth.tests.platform import Platform
 
@@ -16,17 +18,26 @@ EVERYTHING = [
         "backup.kind=volume",
         "postgres.readers=1",
         "network.policies=all",
+        "databases.blog=",
+        "roles.blog.namespaces=web",
         "network.monitoring=prometheus",
     ),
     *(f"monitoring.{name}=true" for name in ("exporter", "alerts", "dashboard", "pod_monitor")),
 ]
 LITTLE = ["cluster_scoped=false", "todo.enabled=false", "postgres.readers=0", "tls.mode=disable"]
+OWN_SECRETS = [
+    *("secret=mine", "tls.secret=certificate", "images.pull_secret=pull"),
+    *("backup.kind=gcs", "backup.bucket=acme", "backup.credentials=keys"),
+]
 WORKLOADS = ("StatefulSet", "Deployment")
 
 
 @pytest.fixture(
     scope="module",
-    params=[None, *(pytest.param(sets, marks=pytest.mark.full) for sets in (EVERYTHING, LITTLE))],
+    params=[
+        None,
+        *(pytest.param(sets, marks=pytest.mark.full) for sets in (EVERYTHING, LITTLE, OWN_SECRETS)),
+    ],
 )
 def applied(request, release, tmp_path_factory):
     if request.param is None:
@@ -52,9 +63,20 @@ def pod_of(workload):
     }
 
 
+def secrets_of(platform):
+    """Return the Secrets that the pods use and the Jobs create. This does not share synth's way of finding them."""
+    text = json.dumps(platform.docs, sort_keys=True)
+    used = re.findall(
+        r'"(?:secret|secretKeyRef|secretRef|imagePullSecrets)": .*?"(?:name|secretName)": "(.+?)"', text
+    )
+    script = platform.one("ConfigMap", platform.settings.named("create-secret"))["data"]
+    return {*used, *json.loads(script["logins.json"]), *re.findall(r'"--(?:secret|copy)=(.+?)"', text)}
+
+
 def status(platform, *, deleted=None, down=None, errors=None):
     """Return the problems of a cluster with these manifests. `errors` has kubectl's error for a resource."""
-    docs = [doc for doc in platform.docs if doc is not deleted]
+    secrets = [{"kind": "Secret", "metadata": {"name": name}} for name in secrets_of(platform)]
+    docs = [doc for doc in (*platform.docs, *secrets) if doc != deleted]
     running = [doc for doc in docs if doc["kind"] in WORKLOADS and doc["spec"].get("replicas", 1)]
 
     class Cluster(Kubectl):
@@ -80,10 +102,31 @@ def test_a_complete_installation_has_no_problem(applied):
 
 
 def test_every_deleted_object_is_named(applied):
-    for doc in applied.docs:
+    # The Roles for copies have one name in several namespaces. `ha status` reports a copy that it cannot write.
+    for doc in (one for one in applied.docs if "secret-copies" not in one["metadata"]["labels"].values()):
         first = status(applied, deleted=doc)[0]
         assert first.what.partition(",")[0] == f"missing: {title(doc)}"
         assert first.is_note is (doc["kind"] == "Job")
+
+
+def test_every_deleted_secret_is_named_with_a_remedy(applied):
+    assert applied.settings.secret in secrets_of(applied)
+    for name in secrets_of(applied):
+        [problem] = status(applied, deleted={"kind": "Secret", "metadata": {"name": name}})
+        assert (problem.what, problem.is_note) == (f"missing: Secret {name}", False)
+        is_generated = name == applied.settings.secret or bool(re.search(r"db-|-backup$", name))
+        assert ("ha secrets recover" in problem.command) is is_generated
+
+
+def test_ha_status_can_check_every_secret_but_may_read_neither_the_ca_nor_the_pull_secret(applied):
+    named = applied.settings.named
+    expected = json.loads(applied.one("ConfigMap", named("ha"))["data"]["objects.json"])
+    checked = {name for kind in READABLE for name in expected["secrets"].get(kind, ())}
+    assert checked == secrets_of(applied) - {*expected["marked_secrets"], "pull"}
+    rules = applied.one("Role", named("postgres"))["rules"]
+    assert checked == {
+        name for one in rules if one["resources"] == ["secrets"] for name in one["resourceNames"]
+    }
 
 
 def test_every_workload_and_service_without_a_ready_pod_is_named(applied):

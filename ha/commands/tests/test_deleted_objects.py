@@ -14,6 +14,7 @@ from ha.net import tls
 
 JOBS = {"tls": "jobs/first", "tls-copy": "jobs/second"}
 NEEDED = ("services/pgpool", "statefulsets/postgres", "deployments/pgpool", "configmaps/ha")
+SECRETS = ("secrets/main", "secrets/db-shop", "secrets/keys")
 EXPECTED = {
     "services": ["pgpool"],
     "config_maps": ["ha", "create-secret"],
@@ -21,6 +22,8 @@ EXPECTED = {
     "deployments": ["pgpool"],
     "services_of_deployments": ["todo"],
     "marked_secrets": list(JOBS),
+    "secrets": {"passwords": ["main"], "role": ["db-shop"], "credentials": ["keys"], "pull": ["pull"]},
+    "namespace": "ns",
 }
 
 
@@ -63,7 +66,7 @@ class Cluster(Pods):
 
     def apply(self):
         """Create what is missing. As in Kubernetes, only a new Job runs."""
-        for path in (*NEEDED, "services/todo", "deployments/todo", "configmaps/create-secret"):
+        for path in (*NEEDED, *SECRETS, "services/todo", "deployments/todo", "configmaps/create-secret"):
             self.add(path)
         for owner, job in JOBS.items():
             if job not in self.objects:
@@ -106,9 +109,20 @@ def test_a_deleted_object_is_named_and_comes_back_with_the_same_certificate(clus
     for _ in range(2):
         cluster.delete(path)
         assert cluster.missing() == [f"the {named}"]
-        assert bool(MissingObjects(cluster, cluster.expected).problems()) is (path in NEEDED)
+        assert bool(MissingObjects(cluster, cluster.expected).problems()) is (path in NEEDED or "tls" in path)
         cluster.apply()
         assert (cluster.missing(), cluster.data()) == ([], before)
+
+
+@pytest.mark.parametrize(
+    ("name", "remedy"),
+    [("main", "ha secrets recover"), ("db-shop", "ha secrets recover"), ("keys", "create it again")],
+)
+def test_a_deleted_secret_is_a_problem_with_a_remedy(cluster, name, remedy):
+    cluster.delete(f"secrets/{name}")
+    [problem] = MissingObjects(cluster, cluster.expected).problems()
+    assert problem.startswith(f"the Secret {name} is missing: ")
+    assert remedy in problem
 
 
 def test_without_both_secrets_a_new_ca_is_created(cluster):

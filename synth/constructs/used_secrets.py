@@ -1,0 +1,86 @@
+"""Record on the volume claims which Secrets their data is used with, so that a deleted one is not generated again.
+
+A new passphrase cannot decrypt the backups, and a new password locks out the running applications. The record lasts as
+long as the data, so a reinstall without the volumes starts afresh. The create-secret Job runs this module from a
+ConfigMap, so it may use only Python's standard library.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any
+
+Call = Callable[..., tuple[int, dict[str, Any]]]
+"""Sends a method, a path and an optional body to the API server, and returns the status and the response."""
+ANNOTATION = "kube-flask/secrets"
+CLAIMS = "persistentvolumeclaims"
+APPLY_S = 20
+"""How long to wait for the first claim, whose StatefulSet `kubectl apply` creates after the Job."""
+
+
+def refusals(call: Call, namespace: str, claims: Mapping[str, str], passwords: str) -> dict[str, str]:
+    """Return, by Secret, why it must not be generated. Raises SystemExit and OSError.
+
+    claims: maps each claim to its pod. passwords: kube-flask's own Secret.
+    """
+    recover = "restore it as `kube-flask status` or `ha status` says"
+    found = _existing(call, namespace, CLAIMS, claims)
+    marked = " ".join(name for name, claim in found.items() if _recorded(claim))
+    why = {
+        secret: f"the data on {name} was used with it; {recover}. If its values are lost, allow new ones with "
+        f"`kubectl -n {namespace} annotate pvc {marked} {ANNOTATION}-`"
+        for name, claim in found.items()
+        for secret in _recorded(claim)
+    }
+    # Earlier releases left no record, but no instance starts without this Secret.
+    instances = [pod for claim, pod in claims.items() if _has_data(claim)]
+    for name, pod in _existing(call, namespace, "pods", instances).items():
+        sources = [
+            one for volume in pod["spec"]["volumes"] for one in volume.get("projected", {}).get("sources", ())
+        ]
+        is_mounted = any(one.get("secret", {}).get("name") == passwords for one in sources)
+        if is_mounted and pod["status"].get("phase") == "Running":
+            why[passwords] = f"the pod {name} still has its values; {recover}"
+    return why
+
+
+def record(
+    call: Call, namespace: str, claims: Collection[str], secrets: Collection[str], passphrase: str
+) -> Iterator[str]:
+    """Write the Secrets' names to the claims, and yield lines to print. Raises SystemExit and OSError."""
+    for _ in range(APPLY_S):
+        if any(map(_has_data, found := _existing(call, namespace, CLAIMS, claims))):
+            break
+        time.sleep(1)
+    else:
+        yield "no volume claim exists yet, so a later Job would generate a deleted Secret again"
+    for name, claim in found.items():
+        # Backups outlast the setting that enables them, and their volume depends on no other Secret.
+        wanted = {passphrase} & {*secrets, *_recorded(claim)} | set(secrets if _has_data(name) else ())
+        if wanted != _recorded(claim):
+            change = {"metadata": {"annotations": {ANNOTATION: ",".join(sorted(wanted))}}}
+            _request(call, "PATCH", f"/api/v1/namespaces/{namespace}/{CLAIMS}/{name}", change)
+
+
+def _has_data(claim: str) -> bool:
+    return claim.startswith("data-")
+
+
+def _recorded(claim: Mapping[str, Any]) -> set[str]:
+    return set(filter(None, (claim["metadata"].get("annotations") or {}).get(ANNOTATION, "").split(",")))
+
+
+def _existing(call: Call, namespace: str, resource: str, names: Collection[str]) -> dict[str, dict[str, Any]]:
+    found = {
+        name: _request(call, "GET", f"/api/v1/namespaces/{namespace}/{resource}/{name}") for name in names
+    }
+    return {name: one for name, one in found.items() if one and "deletionTimestamp" not in one["metadata"]}
+
+
+def _request(call: Call, method: str, path: str, body: Any = None) -> dict[str, Any]:
+    """Return the object, or nothing if it does not exist. Any other failure must not pass for an absent record."""
+    status, response = call(method, path, body)
+    if status not in (200, 404):
+        raise SystemExit(f"{method} {path}: the API server returned {status}: {response.get('message')}")
+    return response if status == 200 else {}

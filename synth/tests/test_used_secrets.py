@@ -1,0 +1,119 @@
+"""The create-secret Job generates a Secret once, and never again for data that was used with it."""
+
+import base64
+from argparse import Namespace
+
+import pytest
+
+from synth.constructs import create_secret, used_secrets
+from synth.constructs.used_secrets import ANNOTATION
+
+DATA, STORE = "persistentvolumeclaims/data-postgres-0", "persistentvolumeclaims/store-backup-0"
+OTHERS = {name: {"user": name, "password": "{plain}"} for name in ("main-backup", "db-shop")}
+
+
+class Cluster:
+    """An API server in memory, with two new claims."""
+
+    def __init__(self):
+        self.objects = {path: {"metadata": {}, "status": {"phase": "Bound"}} for path in (DATA, STORE)}
+        self.failing = ""
+
+    def call(self, method, path, body=None):
+        path = path.partition("/ns/")[2]
+        if path == self.failing:
+            return 500, {}
+        if method == "POST":
+            data = {key: base64.b64encode(text.encode()) for key, text in body["stringData"].items()}
+            self.objects[f"{path}/{body['metadata']['name']}"] = {"data": data}
+            return 201, {}
+        if method == "PATCH":
+            self.objects[path]["metadata"] |= body["metadata"]
+        return (200, self.objects[path]) if path in self.objects else (404, {})
+
+    def run(self, others=OTHERS):
+        claims = ["data-postgres-0=postgres-0", "store-backup-0=backup-0"]
+        args = Namespace(namespace="ns", secret="main", keys=["token"], later=[], part_of="x", claim=claims)
+        create_secret.run(self, args, others)
+
+    def secrets(self):
+        return {path.removeprefix("secrets/") for path in self.objects if path.startswith("secrets/")}
+
+    def add_pod(self, phase, secret="main", **metadata):
+        volumes = [{"projected": {"sources": [{"secret": {"name": secret}}]}}]
+        pod = {"metadata": metadata, "spec": {"volumes": volumes}, "status": {"phase": phase}}
+        self.objects["pods/postgres-0"] = pod
+
+
+@pytest.fixture
+def cluster():
+    return Cluster()
+
+
+@pytest.mark.parametrize("name", ["main", *OTHERS])
+def test_a_deleted_secret_is_not_generated_again_and_blocks_no_other(cluster, name):
+    cluster.run()
+    saved = cluster.objects.pop(f"secrets/{name}")
+    more = OTHERS | {"db-new": {"user": "new", "password": "{plain}"}}
+    for _ in range(2):
+        with pytest.raises(SystemExit, match=f"^secret ns/{name} is missing, and is not generated again"):
+            cluster.run(more)
+    assert cluster.secrets() == {"main", *more} - {name}
+    cluster.objects[f"secrets/{name}"] = saved
+    cluster.run(more)
+
+
+def test_new_values_are_generated_once_the_user_allows_it_or_the_data_is_gone(cluster):
+    cluster.run()
+    del cluster.objects["secrets/main-backup"]
+    with pytest.raises(SystemExit, match=f"annotate pvc data-postgres-0 store-backup-0 {ANNOTATION}-"):
+        cluster.run()
+    for path in (DATA, STORE):
+        cluster.objects[path]["metadata"]["annotations"] = {}
+    cluster.run()
+    assert "main-backup" in cluster.secrets()
+
+
+def test_the_passphrase_stays_recorded_without_the_setting_but_a_removed_role_does_not(cluster):
+    cluster.run()
+    cluster.run({})
+    recorded = [cluster.objects[path]["metadata"]["annotations"][ANNOTATION] for path in (DATA, STORE)]
+    assert recorded == ["main,main-backup", "main-backup"]
+
+
+def test_a_running_instance_of_an_earlier_release_protects_the_passwords(cluster):
+    cluster.add_pod("Running")
+    with pytest.raises(SystemExit, match="the pod postgres-0 still has its values"):
+        cluster.run()
+    assert "main" not in cluster.secrets()
+
+
+@pytest.mark.parametrize(
+    "pod",
+    [
+        {"phase": "Pending"},
+        {"phase": "Running", "secret": "old"},
+        {"phase": "Running", "deletionTimestamp": "x"},
+    ],
+)
+def test_other_pods_do_not_block_an_installation(cluster, pod):
+    cluster.add_pod(**pod)
+    cluster.run()
+    assert cluster.secrets() == {"main", *OTHERS}
+
+
+def test_an_unreadable_claim_does_not_pass_for_a_new_one(cluster):
+    cluster.failing = DATA
+    with pytest.raises(SystemExit, match="returned 500"):
+        cluster.run()
+    assert not cluster.secrets()
+
+
+def test_the_job_waits_for_the_first_claim_but_not_for_ever(cluster, monkeypatch, capsys):
+    claim = cluster.objects.pop(DATA)
+    monkeypatch.setattr(used_secrets.time, "sleep", lambda _: None)
+    cluster.run()
+    assert "no volume claim exists yet" in capsys.readouterr().out
+    monkeypatch.setattr(used_secrets.time, "sleep", lambda _: cluster.objects.update({DATA: claim}))
+    cluster.run()
+    assert claim["metadata"]["annotations"] == {ANNOTATION: "db-shop,main,main-backup"}
