@@ -344,7 +344,7 @@ def test_enabling_the_demo_app_later_does_not_block_pod_startup(platform: Platfo
         ]
     job = platform.pod("create-secret").container["command"]
     assert [word for word in job if word.startswith("--later")] == ["--later=todo-password"]
-    rules = platform.one("Role", "create-secret")["rules"]
+    rules = [one for one in platform.one("Role", "create-secret")["rules"] if one["resources"] == ["secrets"]]
     assert [rule["resourceNames"] for rule in rules if "patch" in rule["verbs"]] == [
         [platform.settings.secret]
     ]
@@ -417,6 +417,8 @@ def test_each_service_account_is_limited_to_named_resources(platform: Platform) 
             if account == "certificates":
                 issued = [platform.settings.tls_secret, f"{platform.settings.tls_secret}-copy"]
                 assert rule.get("resourceNames") in (None, issued) or rule["resources"] == ["jobs"]
+            elif account == "postgres" and (rule["resources"], rule["verbs"]) == (["secrets"], ["get"]):
+                assert set(rule["resourceNames"]) == {platform.settings.secret} | backups
             elif rule["resources"] == ["secrets"] and "get" in rule["verbs"]:
                 assert set(rule["resourceNames"]) == secrets | {f"db-{role.name}" for role in own}
 
@@ -448,6 +450,9 @@ def test_each_policy_is_bound_to_the_namespace_and_named_after_it(platform: Plat
     for binding in platform.of_kind("ValidatingAdmissionPolicyBinding"):
         policy = platform.one("ValidatingAdmissionPolicy", binding["spec"]["policyName"])
         assert policy["metadata"]["name"].startswith(f"{platform.settings.namespace}-")
+        if policy["metadata"]["name"].endswith("secret-copies"):
+            # It covers the agents' requests in all other namespaces.
+            continue
         selector = binding["spec"]["matchResources"]["namespaceSelector"]["matchLabels"]
         assert selector == {"kubernetes.io/metadata.name": platform.settings.namespace}
 
