@@ -357,7 +357,8 @@ def render(report: Report, cluster: str, console: Console) -> None:
     for line in filter(None, (backup_line(report.nodes, time.time()), site.line(report.nodes))):
         console.print(line, highlight=False, markup=False)
     for message in report.why:
-        console.print(f"✗ {message}", style="red", highlight=False, markup=False)
+        # A message may contain a command, which line breaks would ruin.
+        console.print(f"✗ {message}", style="red", highlight=False, markup=False, soft_wrap=True)
     for message in (one for one in report.warnings if one not in report.why):
         console.print(f"! {message}", style="yellow", highlight=False, markup=False)
     if report.healthy and site.phase(report.nodes) == "standby":
