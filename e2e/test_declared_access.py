@@ -36,6 +36,7 @@ ALTER TABLE orders ENABLE ROW LEVEL SECURITY; SELECT 1
 COVERED = """
 SELECT name FROM unnest(ARRAY['orders', 'orders_b', 'verifiers']) name WHERE has_table_privilege(name, 'SELECT')
 """
+INSERTS = "SELECT 1 WHERE has_table_privilege('new.items', 'INSERT')"
 MAY = "SELECT has_table_privilege('old', 'SELECT'), has_table_privilege('old', 'INSERT')"
 
 
@@ -63,6 +64,8 @@ def test_access_follows_the_settings(target: KindTarget, kubectl: Kubectl, setti
         shop.query("shop", "CREATE SCHEMA new; CREATE TABLE new.items (id serial); SELECT 1")
         assert shop.query("report", "TABLE new.items", "shop") == []
         apply((True, True), shop="write")
+        # The agent grants table by table, and this one comes last.
+        eventually(lambda: shop.query("report", INSERTS, "shop"), bool, within=CREATED_S)
         assert shop.query("report", "INSERT INTO new.items DEFAULT VALUES RETURNING id", "shop") == [(1,)]
 
         shop.query("shop", TENANTS)
