@@ -7,7 +7,7 @@ member. Removing the setting therefore takes effect at once, and cannot touch a 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from ha.databases.declared import Declared
@@ -20,7 +20,7 @@ __all__ = [
     "confined",
     "group_name",
     "ledger_name",
-    "recreated",
+    "unrecorded",
     "without_ledger",
 ]
 
@@ -52,13 +52,21 @@ def ledger_name(database: str, level: str) -> str:
 def without_ledger(database: str, seen: Catalog) -> list[str]:
     """Return the levels that were last applied by a release that kept no ledger."""
     before = seen.before(Item(GRANTS, database))
-    return list(before["groups"]) if before and "ledgers" not in before else []
+    if not before or "ledgers" in before:
+        return []
+    return [level for level in before["groups"] if not _is_dropped(database, level, seen)]
 
 
-def recreated(database: str, groups: Mapping[str, int], seen: Catalog) -> list[str]:
-    """Return the levels whose group, given by its OID, is not the role that was last granted to."""
-    before = (seen.before(Item(GRANTS, database)) or {}).get("groups", {})
-    return [level for level, oid in groups.items() if before.get(level, oid) != oid]
+def unrecorded(database: str, seen: Catalog) -> list[str]:
+    """Return the levels whose group may have lost all privileges to DROP OWNED, or to a release without a ledger."""
+    before = seen.before(Item(GRANTS, database)) or {}
+    return [level for level in LEVELS if "ledgers" not in before or _is_dropped(database, level, seen)]
+
+
+def _is_dropped(database: str, level: str, seen: Catalog) -> bool:
+    """Return whether the role that was last granted to is no longer the level's group."""
+    oid = seen.oid(Item("role", group_name(database, level)))
+    return bool((seen.before(Item(GRANTS, database)) or {})["groups"].get(level, oid) != oid)
 
 
 def confined(declared: Declared, seen: Catalog) -> tuple[Declared, dict[str, str]]:
@@ -118,8 +126,10 @@ def _confinements(declared: Declared, seen: Catalog) -> Iterator[Change]:
     """Yield the records of the roles that have `access`. One stays until the role names databases in another way."""
     for name, role in declared.roles.items():
         item = Item(CONFINED, name)
-        names_others = role.databases and not role.names_no_database
-        is_confined = bool(role.access) or (not names_others and _had_access(name, seen))
+        # A role without any database has `none` as its access.
+        is_confined = (
+            _had_access(name, seen) if role.names_no_database else bool(role.access or not role.databases)
+        )
         if name in seen.roles and is_confined != (item in seen.applied):
             yield Change(item, {} if is_confined else None)
 
@@ -156,7 +166,8 @@ def _grants(
     groups = {
         level: seen.roles[name].oid for level in LEVELS if (name := group_name(database, level)) in used
     }
-    if there is None or is_moving or not groups:
+    # The record outlasts the last group, because it vouches for the manual revokes in the ledger.
+    if there is None or is_moving or not (groups or item in seen.applied):
         if item in seen.applied or (is_stale and not is_moving):
             yield Change(item, None)
         return
@@ -173,7 +184,7 @@ def _grants(
     spec = {
         "groups": groups,
         "ledgers": [seen.roles[name].oid for name in ledgers],
-        "version": there.version,
+        "version": there.version if groups else "",
         "rules": rules,
     }
     if before != spec or is_stale:

@@ -34,7 +34,9 @@ class AccessWatch:
         began = time.monotonic()
         if began < self._due_at:
             return
-        watched = {item.name for item in seen.applied if item.kind == GRANTS}
+        watched = {
+            item.name for item, (_, spec) in seen.applied.items() if item.kind == GRANTS and spec["groups"]
+        }
         if any(name.startswith(("kube_flask.read", "kube_flask.write")) for name in seen.roles):
             with home.cursor() as cursor:
                 watched |= databases_with_groups(cursor).intersection(declared)

@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import psycopg2
 import psycopg2.errors
@@ -16,7 +16,7 @@ import psycopg2.extensions
 from psycopg2 import sql
 
 from ha.base.process import back_off_s
-from ha.databases.access import GRANTS, access_changes, confined, recreated, without_ledger
+from ha.databases.access import GRANTS, access_changes, confined, unrecorded, without_ledger
 from ha.databases.access_rules import Private
 from ha.databases.access_watch import AccessWatch
 from ha.databases.declared import Declared, DeclaredSource
@@ -267,16 +267,18 @@ class Databases:
 
     def _grant(self, step: Change, seen: Catalog) -> bool:
         """Apply the groups' privileges in a database, and return whether that is complete."""
-        name, wanted = step.item.name, Wanted()
+        name = step.item.name
+        wanted = Wanted(unrecorded=unrecorded(name, seen))
         if step.said:
-            rules, groups = step.said["rules"], step.said["groups"]
-            private = Private(rules["schemas"], rules["tables"])
-            wanted = Wanted(
-                tuple(groups),
-                rules["owner"],
-                private,
-                without_ledger(name, seen),
-                recreated(name, groups, seen),
+            rules = step.said["rules"]
+            before = (seen.before(step.item) or {}).get("rules", rules)
+            wanted = replace(
+                wanted,
+                levels=tuple(step.said["groups"]),
+                owner=rules["owner"],
+                private=Private(rules["schemas"], rules["tables"]),
+                private_before=Private(before["schemas"], before["tables"]),
+                without_ledger=without_ledger(name, seen),
             )
         if name in seen.databases:
             with closing(self._session(name)) as there:

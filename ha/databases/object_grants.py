@@ -15,9 +15,10 @@ import psycopg2.errors
 import psycopg2.extensions
 from psycopg2 import sql
 
-from ha.databases.access import group_name, ledger_name
+from ha.databases.access import LEVELS, group_name, ledger_name
 from ha.databases.access_catalog import read_defaults, read_objects
 from ha.databases.access_rules import (
+    MARKS,
     PRIVILEGES,
     Private,
     Target,
@@ -60,14 +61,16 @@ class Wanted:
     - levels: those in use. The groups of the others lose their privileges.
     - owner: the declared owner.
     - without_ledger: the levels that release 0.14.0 has granted, which kept no ledger.
-    - recreated: the levels whose group was dropped, so that the ledger does not describe it.
+    - private_before: the exclusions that were applied last.
+    - unrecorded: the levels whose ledger is void if the group has no privilege left.
     """
 
     levels: Collection[str] = ()
     owner: str = ""
     private: Private = field(default_factory=Private)
     without_ledger: Collection[str] = ()
-    recreated: Collection[str] = ()
+    private_before: Private | None = None
+    unrecorded: Collection[str] = ()
 
 
 class ObjectGrants:
@@ -92,20 +95,39 @@ class ObjectGrants:
             objects, creators = read_objects(cursor, wanted.owner), read_defaults(cursor, wanted.owner)
             if not has_defaults(objects, wanted.private):
                 creators = [replace(one, limit=()) for one in creators]
+            objects_and_creators = [one for one in (*objects, *creators) if not one.is_restored]
+            # A void ledger is emptied first. The next run then grants its level.
+            void, levels = _void_ledgers(objects_and_creators, database, wanted), set(wanted.levels)
+            wanted = replace(wanted, levels=sorted(levels - void), unrecorded=void)
             defaults = _changes(cursor, creators, wanted, Withheld())
             busy = [target.name for target, change in defaults if not _change(cursor, target, change)]
-            hidden = withheld(objects, wanted.private)
+            hidden = withheld(objects, wanted.private, wanted.private_before)
             self.notes[database] = list(notes(objects, wanted.private, hidden)) if wanted.levels else []
-            changes, until = _changes(cursor, objects, wanted, hidden), time.monotonic() + BUDGET_S
+            changes = _changes(cursor, (one for one in objects if not one.is_restored), wanted, hidden)
+            until, has_changed = time.monotonic() + BUDGET_S, False
             for target, change in changes:
-                if not _change(cursor, target, change):
+                if _change(cursor, target, change):
+                    has_changed = True
+                else:
                     busy.append(target.name)
                 if time.monotonic() > until:
-                    return False
+                    if has_changed:
+                        return False
+                    break
         if busy:
             more = f" and {len(busy) - 1} more" if busy[1:] else ""
             raise Incomplete(f"the declared access waits for a transaction that is changing {busy[0]}{more}")
-        return True
+        return not levels & void
+
+
+def _void_ledgers(targets: Iterable[Target], database: str, wanted: Wanted) -> set[str]:
+    """Return the levels whose ledger has privileges that the group has lost without a manual revoke."""
+    holders = {role for target in targets for role, privilege in target.held if privilege not in MARKS}
+    return {
+        level
+        for level in wanted.unrecorded
+        if ledger_name(database, level) in holders and group_name(database, level) not in holders
+    }
 
 
 def _changes(
@@ -137,14 +159,19 @@ def _differences(
     held: dict[str, set[str]] = {}
     for role, privilege in target.held:
         held.setdefault(role, set()).add(privilege)
-    for level in wanted.levels:
+    can_mark = target.keyword == "TABLE" and not target.is_internal
+    marks = {mark for mark, oids in hidden.marked.items() if can_mark and target.oid in oids}
+    for level in LEVELS:
         group, ledger = group_name(database, level), ledger_name(database, level)
-        due = privileges(target, level, hidden)
+        due = privileges(target, level, hidden) if level in wanted.levels else set()
+        recorded = due | marks if level in wanted.levels else set()
         of_group, of_ledger = held.pop(group, set()), held.pop(ledger, set())
+        # The ledger keeps a manual revoke also while the privilege is not due.
+        revoked = set() if level in wanted.unrecorded else of_ledger - of_group - set(MARKS)
         granted = _granted_before(target, level, wanted, of_group, of_ledger)
         for role, missing, extra in (
             (group, due - of_group - granted, of_group - due),
-            (ledger, due - of_ledger, of_ledger - due),
+            (ledger, recorded - of_ledger, of_ledger - recorded - revoked),
         ):
             if missing or extra:
                 yield role, missing, extra
@@ -156,8 +183,6 @@ def _granted_before(
     target: Target, level: str, wanted: Wanted, of_group: set[str], of_ledger: set[str]
 ) -> set[str]:
     """Return the privileges that the group has had. If it lacks one of them, a user has revoked that."""
-    if level in wanted.recreated:
-        return set()
     if level in wanted.without_ledger and target.is_owners_with_acl and not of_ledger:
         # The owner's objects got all privileges, except those that came read-only from a superuser.
         is_read_only = of_group == PRIVILEGES["read"][target.keyword]

@@ -20,6 +20,7 @@ from ha.backup.partial.compare import changed_definitions, definitions, row_dige
 from ha.backup.partial.destination import create_database, create_schema
 from ha.backup.partial.request import Manifest, Outcome, Refused, Request
 from ha.backup.partial.sessions import LOAD_S, PARAMETERS, Sessions
+from ha.databases.access_catalog import RESTORED
 from ha.loader.archive import HEAD_BYTES, keep_search_path, split_names
 from ha.loader.empty_database import remove_guard
 from ha.loader.materialized_views import fill_views
@@ -191,6 +192,7 @@ def _verify(sessions: Sessions, request: Request, manifest: Manifest, database: 
 def _finish_table(sessions: Sessions, request: Request, manifest: Manifest) -> list[str]:
     with sessions.admin(request.database) as inside:
         inside.run("BEGIN; ALTER SCHEMA {} OWNER TO {}", request.new_name, manifest.owner)
+        inside.run(f"COMMENT ON SCHEMA {{}} IS '{RESTORED}'", request.new_name)
         # Without an heir, who would also get whatever a user's function has created during the load.
         sessions.loader.release(inside)
         sessions.loader.drop(inside)

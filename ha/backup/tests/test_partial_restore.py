@@ -6,6 +6,7 @@ import pytest
 
 from ha.backup.partial.request import Refused
 from ha.backup.tests.partial_restore_servers import sql, two_servers
+from ha.databases.access_catalog import RESTORED
 
 pytestmark = pytest.mark.full
 
@@ -84,6 +85,7 @@ def test_a_table_comes_back_beside_the_live_one_with_its_owner_indexes_and_privi
     assert sql(servers.live, "shop", facts) == [(3, True)]
     assert sql(servers.live, "shop", "SELECT FROM pg_constraint WHERE contype = 'f'") == [()]
     assert "ALTER TABLE public.orders ADD CONSTRAINT orders_customer_fkey" in manifest.left_out[0]
+    assert sql(servers.live, "shop", "SELECT obj_description('back'::regnamespace)") == [(RESTORED,)]
 
 
 @pytest.mark.parametrize(

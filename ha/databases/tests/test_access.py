@@ -15,7 +15,7 @@ import pytest
 
 from ha.databases import access_watch, create_and_alter, object_grants
 from ha.databases.access import group_name
-from ha.databases.access_catalog import read_objects
+from ha.databases.access_catalog import RESTORED, read_objects
 from ha.databases.access_rules import PRIVILEGES, Target
 from ha.databases.declared import Database, Declared, Role
 from ha.databases.tests.test_create_and_alter import World, postgres, world
@@ -165,6 +165,110 @@ def test_a_manual_revoke_stays(shop: World) -> None:
     assert (allowed(shop, "old"), shop.databases.problems) == (READS + WRITES[:2], ())
 
 
+@pytest.mark.parametrize("meanwhile", ["no access", "another owner"])
+def test_a_manual_revoke_outlasts_a_time_without_privileges(shop: World, meanwhile: str) -> None:
+    shop.follow(declared("write"))
+    run(shop, "shop", f"REVOKE DELETE ON old.p1 FROM {WRITERS}")
+    if meanwhile == "another owner":
+        shop.query("ALTER TABLE old.p1 OWNER TO postgres", "shop")
+    shop.follow(declared("" if meanwhile == "no access" else "write"))
+    shop.follow()
+    assert not may(shop, "SELECT", "old.p1")
+    shop.query("ALTER TABLE old.p1 OWNER TO shop", "shop")
+    shop.follow(declared("write"))
+    assert allowed(shop, "old") == READS + WRITES[:2]
+
+
+def test_what_an_older_release_revoked_is_no_manual_revoke(shop: World) -> None:
+    shop.follow(declared("write"))
+    shop.query(f"DROP OWNED BY {WRITERS}; REVOKE {WRITERS} FROM report", "shop")
+    shop.query("DELETE FROM kube_flask.applied WHERE kind IN ('access', 'grants')", "repmgr")
+    shop.query(f"GRANT {WRITERS} TO report")
+    shop.follow()
+    shop.follow()
+    assert allowed(shop, "old") == READS + WRITES
+
+
+def test_an_owner_in_the_group_does_not_raise_the_limit(shop: World) -> None:
+    shop.query("CREATE SCHEMA admin; CREATE VIEW public.v AS TABLE pg_authid", "shop")
+    shop.query("CREATE ROLE other IN ROLE shop, pg_read_all_data")
+    run(shop, "other", "CREATE VIEW old.members AS TABLE pg_authid")
+    grant_as_release_0_14(shop, "write")
+    shop.query(f"GRANT {WRITERS} TO shop")
+    shop.follow(declared("write"))
+    assert not any(may(shop, "SELECT", view) for view in ("public.v", "old.members"))
+    assert shop.query("SELECT has_schema_privilege('report', 'admin', 'USAGE')", "shop") == [(False,)]
+    assert allowed(shop, "old") == READS + WRITES
+
+
+def test_a_member_lends_no_privilege_of_its_other_roles(shop: World) -> None:
+    shop.query("CREATE ROLE hr; CREATE ROLE other IN ROLE shop, hr; CREATE ROLE plain IN ROLE shop")
+    shop.query("CREATE TABLE public.pay (a int); GRANT SELECT ON public.pay TO hr", "shop")
+    for role in ("other", "plain"):
+        run(shop, role, OBJECTS.format(role))
+    shop.follow(declared("read"))
+    shop.follow()
+    run(shop, "other", "CREATE VIEW old.pay AS TABLE public.pay")
+    assert (may(shop, "SELECT", "old.pay"), allowed(shop, "other")) == (False, READS)
+    shop.follow()
+    for role, source in (("other", "public.pay"), ("plain", "old.t")):
+        run(
+            shop,
+            role,
+            f"CREATE FUNCTION {role}.f() RETURNS int SECURITY DEFINER RETURN (SELECT a FROM {source})",
+        )
+    shop.follow()
+    with pytest.raises(psycopg2.errors.InsufficientPrivilege):
+        run(shop, "report", "SELECT other.f()")
+    assert allowed(shop, "plain") == READS
+
+
+def test_a_private_table_stays_private_under_another_name(shop: World) -> None:
+    shop.follow(declared("write", private_tables=("old.t", "old.p", "old.m")))
+    run(shop, "shop", "ALTER TABLE old.t RENAME TO was; CREATE TABLE old.t ()")
+    run(shop, "shop", "ALTER TABLE old.p DETACH PARTITION old.p1")
+    shop.follow()
+    assert not any(may(shop, "SELECT", table) for table in ("old.t", "old.was", "old.v", "old.p1"))
+    assert "leaves out old.p1 and 1 more, which was private" in shop.databases.problems[0]
+    run(shop, "shop", f"GRANT SELECT ON old.p1 TO {WRITERS}")
+    shop.follow(declared("write", private_tables=("old.t", "old.m")))
+    assert [may(shop, "DELETE", table) for table in ("old.p", "old.p1", "old.was")] == [True, True, False]
+
+
+def test_a_restored_table_keeps_its_privileges_in_a_closed_schema(shop: World) -> None:
+    def privileges() -> object:
+        return shop.query("SELECT relacl FROM pg_class WHERE oid = 'old.t'::regclass", "shop")
+
+    shop.follow(declared("read"))
+    before = privileges()
+    shop.query('CREATE ROLE "kube_flask.restore.1"')
+    shop.query('REVOKE ALL ON SCHEMA old FROM "kube_flask.read.shop", "kube_flask.read-granted.shop"', "shop")
+    shop.query('ALTER SCHEMA old OWNER TO "kube_flask.restore.1"', "shop")
+    for then in (f"COMMENT ON SCHEMA old IS '{RESTORED}'", "COMMENT ON SCHEMA old IS NULL"):
+        shop.follow()
+        shop.follow()
+        assert (privileges(), allowed(shop, "old"), shop.databases.problems) == (before, (), ())
+        if "NULL" not in then:
+            shop.query("ALTER SCHEMA old OWNER TO shop", "shop")
+        shop.query(then, "shop")
+    shop.follow()
+    assert allowed(shop, "old") == READS
+
+
+def test_locks_that_use_up_a_run_are_reported(shop: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(object_grants, "BUDGET_S", 0)
+    with closing(shop.postgres.connect("shop")) as session, session.cursor() as migration:
+        migration.execute("BEGIN; GRANT USAGE ON SCHEMA public TO shop")
+        shop.follow(declared("read"))
+        assert "waits for a transaction that is changing public" in shop.databases.problems[0]
+
+
+def test_removing_the_access_none_opens_no_database(shop: World) -> None:
+    for role in (Role(), Role(databases=("shop",), names_no_database=True)):
+        shop.follow(replace(declared(), roles={**declared().roles, "other": role}))
+    assert shop.query("SELECT has_database_privilege('other', 'shop', 'CONNECT')") == [(False,)]
+
+
 def test_a_dropped_group_gets_its_privileges_again(shop: World) -> None:
     shop.follow(declared("write"))
     shop.query(f"DROP OWNED BY {WRITERS}; DROP ROLE {WRITERS}", "shop")
@@ -259,6 +363,24 @@ def test_a_new_partition_or_view_never_bypasses_row_level_security(shop: World) 
     assert (may(shop, "SELECT", "old.w"), shop.databases.problems) == (True, ())
 
 
+def test_a_detached_partition_does_not_bypass_row_level_security(shop: World) -> None:
+    run(shop, "shop", "CREATE TABLE old.p2 PARTITION OF old.p FOR VALUES IN (2)")
+    run(shop, "shop", "ALTER TABLE old.p ENABLE ROW LEVEL SECURITY")
+    shop.follow(declared("read"))
+    run(
+        shop,
+        "shop",
+        "ALTER TABLE old.p DETACH PARTITION old.p1; ALTER TABLE old.p DISABLE ROW LEVEL SECURITY",
+    )
+    shop.follow()
+    shop.follow()
+    assert [may(shop, "SELECT", table) for table in ("old.p1", "old.p2")] == [False, True]
+    assert "leaves out old.p1, which would bypass row-level security" in shop.databases.problems[0]
+    run(shop, "shop", "ALTER TABLE old.p1 ENABLE ROW LEVEL SECURITY")
+    shop.follow()
+    assert (may(shop, "SELECT", "old.p1"), shop.databases.problems) == (True, ())
+
+
 def test_removing_the_last_access_opens_no_database(shop: World) -> None:
     def connects(**roles: Role) -> list[object]:
         databases = {"shop": Database("shop"), "copy": Database("shop")}
@@ -283,7 +405,10 @@ def test_only_a_changed_catalog_is_read_again(shop: World, monkeypatch: pytest.M
     shop.follow()
     reads = []
     monkeypatch.setattr(object_grants, "read_objects", lambda *both: reads.append(1) or read_objects(*both))
-    for statement in ("INSERT INTO old.t (a) VALUES (1)", "CREATE TEMP TABLE more ()", "ANALYZE old.t"):
+    for statement in (
+        "INSERT INTO old.t (a) VALUES (1); CREATE TEMP TABLE more (); ANALYZE old.t",
+        "TRUNCATE old.t; REFRESH MATERIALIZED VIEW old.m",
+    ):
         shop.query(statement, "shop")
         shop.follow()
     assert reads == []
