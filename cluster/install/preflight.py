@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from cluster.install import immutable, objects, ownership
+from cluster.install import deleted_secrets, immutable, objects, ownership
 from cluster.install.objects import Key, Object
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.diagnosis import Problem
@@ -37,6 +37,8 @@ class Facts:
     """The namespaces and Secrets that the user must create, and has not."""
     copy_roles: Sequence[Key] = ()
     """The installation's existing Roles for copying a Secret, in any namespace."""
+    deleted: Sequence[Key] = ()
+    """The missing Secrets whose values only the running pods may still have."""
 
 
 def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> Facts:
@@ -49,7 +51,10 @@ def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> F
     )
     absent = [one for one in _prerequisites(settings, wanted) if _is_absent(kubectl, one)]
     live = objects.live(kubectl, readable)
-    return Facts(version, nodes, classes, volumes, denied, live, absent, _copy_roles(kubectl, settings, live))
+    held = deleted_secrets.held_by_pods(settings, wanted, live, _recorded_secrets(kubectl, settings))
+    deleted = [one for one in held if _is_absent(kubectl, one)]
+    copy_roles = _copy_roles(kubectl, settings, live)
+    return Facts(version, nodes, classes, volumes, denied, live, absent, copy_roles, deleted)
 
 
 def applicable(facts: Facts, settings: Settings, wanted: Sequence[Object]) -> list[Object]:
@@ -73,6 +78,7 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         _rights(facts, applied),
         _taken(foreign, settings),
         *immutable.problems(applied, own),
+        *map(deleted_secrets.problem, facts.deleted),
         _nodes(facts.nodes, settings),
         *(_storage(facts, one) for one in applied if objects.key(one) not in facts.live),
         *(_missing(one, settings, facts, kubectl) for one in absent),
@@ -235,6 +241,12 @@ def _is_absent(kubectl: Kubectl, one: Key) -> bool:
     output = "--output=jsonpath={.kind} {.status.phase}"
     found = _if_allowed(kubectl, "get", one.kind, one.name, *scope, "--ignore-not-found", output)
     return found is not None and found.strip() in ("", "Namespace Terminating")
+
+
+def _recorded_secrets(kubectl: Kubectl, settings: Settings) -> list[str]:
+    where = f"--namespace={settings.namespace}", f"--selector={ownership.PART_OF}={settings.part_of}"
+    output = f"--output=jsonpath={deleted_secrets.RECORD}"
+    return (_if_allowed(kubectl, "get", "pvc", *where, output) or "").replace(",", " ").split()
 
 
 def _config_map(settings: Settings) -> Key:
