@@ -25,6 +25,7 @@ from cluster.waiting import WaitTimeout, wait_for
 __all__ = ["grow", "run"]
 
 KEY = "statefulset.json"
+GUARDED_SIZE = "kube-flask/storage-size"
 POLL_S = 2.0
 STALL_TIMEOUT_S = 600.0
 """Give up after this long without a volume growing or the storage driver reporting anything new."""
@@ -66,6 +67,8 @@ def grow(installation: Installation, size: str, console: Console, logs: Path) ->
     with as_step_failure(installation.cluster):
         claims, finished = _preflight(installation, kubectl, size)
         follow_up = _follow_up(installation, kubectl, size)
+        if finished:
+            _allow_size(installation, kubectl, size)
     if finished:
         console.print(f"every volume already has {size}, nothing was changed; {follow_up}", markup=False)
         return 0
@@ -122,6 +125,14 @@ def _follow_up(installation: Installation, kubectl: Kubectl, size: str) -> str:
             f"\n\n    kubectl -n {kubectl.namespace} delete statefulset {name}"
         )
     return text
+
+
+def _allow_size(installation: Installation, kubectl: Kubectl, size: str) -> None:
+    """Remove the annotation by which an admission policy denies this size. An apply of the old size sets it again."""
+    name = installation.named("ha")
+    metadata = (_get(kubectl, "configmap", name) or {}).get("metadata", {})
+    if volumes.number(metadata.get("annotations", {}).get(GUARDED_SIZE, size)) != volumes.number(size):
+        kubectl.run("annotate", "configmap", name, f"{GUARDED_SIZE}-")
 
 
 def _get(kubectl: Kubectl, *what: str) -> Any:
@@ -263,6 +274,5 @@ def _run_replace_step(
             patch = [{"op": "replace", "path": "/metadata/managedFields", "value": fields}]
             kubectl.run("patch", "statefulset", name, "--type=json", f"--patch={json.dumps(patch)}")
         case "clean-up":
-            # An admission policy denies any other size than the one in this annotation.
-            kubectl.run("annotate", "configmap", installation.named("ha"), "kube-flask/storage-size-")
+            _allow_size(installation, kubectl, size)
             kubectl.run("delete", "configmap", copy, "--ignore-not-found")

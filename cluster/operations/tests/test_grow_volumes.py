@@ -48,6 +48,7 @@ class Cluster:
         self.claims = {f"data-postgres-{n}": [size, size] for n in range(3)}
         self.pods = {f"postgres-{n}": f"uid-{n}" for n in range(3)}
         self.saved: dict[str, Any] | None = None
+        self.annotations = {"kube-flask/storage-size": size}
         self.expands = expands
         self.driver = True
         self.changes: list[str] = []
@@ -73,6 +74,8 @@ class Cluster:
                     return ""
                 assert "--show-managed-fields" in words
                 return json.dumps(self.set) if self.set else ""
+            case "configmap" if names == ["ha"]:
+                return json.dumps({"metadata": {"annotations": self.annotations}})
             case "configmap":
                 return json.dumps(self.saved) if self.saved else ""
             case "storageclass":
@@ -105,6 +108,7 @@ class Cluster:
         return "patched"
 
     def _annotate(self, words: list[str], rest: list[str], text: Any) -> str:
+        del self.annotations[rest[2].removesuffix("-")]
         return "annotated"
 
     def _apply(self, words: list[str], rest: list[str], text: Any) -> str:
@@ -199,6 +203,12 @@ def test_resumes_with_a_different_size_after_an_interruption(cluster: Cluster, r
         assert cluster.set
         assert volumes.size_of(cluster.set) == "30Gi"
         assert cluster.set["metadata"]["managedFields"] == [APPLIED], write
+
+
+def test_the_new_size_is_allowed_again_after_an_apply_of_the_old_one(cluster: Cluster, run: Run) -> None:
+    run("20Gi")
+    cluster.annotations["kube-flask/storage-size"] = "10Gi"
+    assert (run("20Gi")[0], cluster.annotations) == (0, {})
 
 
 def test_the_current_size_changes_nothing(cluster: Cluster, run: Run) -> None:
