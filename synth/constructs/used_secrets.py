@@ -17,6 +17,8 @@ ANNOTATION = "kube-flask/secrets"
 CLAIMS = "persistentvolumeclaims"
 APPLY_S = 20
 """How long to wait for the first claim, whose StatefulSet `kubectl apply` creates after the Job."""
+REFUSED = (400, 403, 422)
+"""The statuses with which a cluster's own admission rules deny a change to a claim. Retrying would not help."""
 
 
 def refusals(call: Call, namespace: str, claims: Mapping[str, str], passwords: str) -> dict[str, str]:
@@ -60,7 +62,12 @@ def record(
         wanted = {passphrase} & {*secrets, *_recorded(claim)} | set(secrets if _has_data(name) else ())
         if wanted != _recorded(claim):
             change = {"metadata": {"annotations": {ANNOTATION: ",".join(sorted(wanted))}}}
-            _request(call, "PATCH", f"/api/v1/namespaces/{namespace}/{CLAIMS}/{name}", change)
+            status, response = call("PATCH", f"/api/v1/namespaces/{namespace}/{CLAIMS}/{name}", change)
+            why = f"claim {namespace}/{name}: the API server returned {status}: {response.get('message')}"
+            if status in REFUSED:
+                yield f"{why}; a later Job may generate a deleted Secret again"
+            elif status not in (200, 404):
+                raise SystemExit(why)
 
 
 def _has_data(claim: str) -> bool:
@@ -72,15 +79,13 @@ def _recorded(claim: Mapping[str, Any]) -> set[str]:
 
 
 def _existing(call: Call, namespace: str, resource: str, names: Collection[str]) -> dict[str, dict[str, Any]]:
-    found = {
-        name: _request(call, "GET", f"/api/v1/namespaces/{namespace}/{resource}/{name}") for name in names
-    }
+    found = {name: _get(call, f"/api/v1/namespaces/{namespace}/{resource}/{name}") for name in names}
     return {name: one for name, one in found.items() if one and "deletionTimestamp" not in one["metadata"]}
 
 
-def _request(call: Call, method: str, path: str, body: Any = None) -> dict[str, Any]:
+def _get(call: Call, path: str) -> dict[str, Any]:
     """Return the object, or nothing if it does not exist. Any other failure must not pass for an absent record."""
-    status, response = call(method, path, body)
+    status, response = call("GET", path)
     if status not in (200, 404):
-        raise SystemExit(f"{method} {path}: the API server returned {status}: {response.get('message')}")
+        raise SystemExit(f"GET {path}: the API server returned {status}: {response.get('message')}")
     return response if status == 200 else {}

@@ -117,3 +117,14 @@ def test_the_job_waits_for_the_first_claim_but_not_for_ever(cluster, monkeypatch
     monkeypatch.setattr(used_secrets.time, "sleep", lambda _: cluster.objects.update({DATA: claim}))
     cluster.run()
     assert claim["metadata"]["annotations"] == {ANNOTATION: "db-shop,main,main-backup"}
+
+
+def test_a_cluster_that_denies_changes_to_claims_does_not_fail_the_job(cluster, capsys):
+    call = cluster.call
+    for status in used_secrets.REFUSED:
+        cluster.call = lambda method, *rest, no=status: (no, {}) if method == "PATCH" else call(method, *rest)
+        cluster.run()
+        assert "may generate a deleted Secret again" in capsys.readouterr().out
+    cluster.call = lambda method, *rest: (500, {}) if method == "PATCH" else call(method, *rest)
+    with pytest.raises(SystemExit, match="returned 500"):
+        cluster.run()
