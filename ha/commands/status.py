@@ -360,7 +360,7 @@ def render(report: Report, cluster: str, console: Console) -> None:
         # A message may contain a command, which line breaks would ruin.
         console.print(f"✗ {message}", style="red", highlight=False, markup=False, soft_wrap=True)
     for message in (one for one in report.warnings if one not in report.why):
-        console.print(f"! {message}", style="yellow", highlight=False, markup=False)
+        console.print(f"! {message}", style="yellow", highlight=False, markup=False, soft_wrap=True)
     if report.healthy and site.phase(report.nodes) == "standby":
         console.print("✓ healthy: all voting instances replay the archive", style="green")
     elif report.healthy:

@@ -270,3 +270,9 @@ def test_decisions_of_all_instances_are_printed_in_time_order(capsys: pytest.Cap
     out, err = capsys.readouterr()
     assert out.splitlines() == ["1 127 notice", "2 127 lead 4"]
     assert (code, err.count("did not return its decisions")) == (1, 1)
+
+
+def test_a_command_in_a_warning_stays_on_one_line() -> None:
+    message = f"{'a long reason ' * 9}kubectl -n db annotate pod postgres-1 kube-flask/away-"
+    blocked = {**NODES[0], "blocks": [{"message": message}]}
+    assert f"! {message}" in shown([blocked, *NODES[1:]], [pool()]).splitlines()
