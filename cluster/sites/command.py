@@ -240,7 +240,7 @@ def _plan_takeover(
     site: Site, shell: Shell, say: Callable[[str], None], *, is_confirmed: bool, others: Sequence[Site] = ()
 ) -> list[Step]:
     """Check and ask. Raises StepFailed."""
-    found, state = states(others, shell), site.state(shell, with_archive=True)
+    state = site.state(shell, with_archive=True)
     activate = Step("activate", f"activate {site.name}", partial(_await_active, site))
     if state.marked == site.name and state.is_named and state.kind != "switch":
         return [activate]
@@ -248,7 +248,7 @@ def _plan_takeover(
         raise StepFailed(f"{site.name} cannot take over: {why}", "kube-flask site status")
     kind, bucket, path = site.repository
     say(f"This takes over at {site.name}, in {site.installation}, with the {kind} repository {bucket}{path}.")
-    for line in [_other_site(*one, site) for one in zip(others, found, strict=True)] or [NO_OTHER]:
+    for line in [_other_site(one, site) for one in others] or [NO_OTHER]:
         say(typed(line))
     for line in consequences(site.name, state):
         say(typed(line))
@@ -257,13 +257,15 @@ def _plan_takeover(
 
     def mark(shell: Shell) -> str:
         site.order(shell, "take-over", *(["--without-repository"] if state.archive_error else []))
-        return recovery(state, next((one for one in found if one.phase == "active"), None))
+        return recovery(
+            state, next((one.when_found for one in others if one.when_found.phase == "active"), None)
+        )
 
     return [Step("mark", "marker", mark), activate]
 
 
-def _other_site(other: Site, state: State, target: Site) -> str:
-    where = f"{other.name}, in {other.installation},"
+def _other_site(other: Site, target: Site) -> str:
+    where, state = f"{other.name}, in {other.installation},", other.when_found
     if state.phase == "active" and not state.problems:
         return (
             f"{where} IS ACTIVE AND HEALTHY. `kube-flask site switch --to {target.name}` would lose no write."

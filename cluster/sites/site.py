@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any
 
@@ -59,6 +59,7 @@ class Site:
 
     repository: the kind, bucket and folder of its backups. endpoint: their server, or "" if the settings do not tell.
     secrets, keys: by role, the name of its Secret and the templates for that Secret's keys.
+    when_found: its state at that time. Each query of a failed site can take a minute, so a takeover makes only one.
     """
 
     name: str
@@ -67,6 +68,7 @@ class Site:
     secrets: dict[str, str]
     keys: dict[str, dict[str, str]] = field(default_factory=dict)
     endpoint: str = ""
+    when_found: State = field(default_factory=State)
 
     def state(self, shell: Shell, *, with_archive: bool = False) -> State:
         """Return the site's state. If no pod reports it, the phase is `unreachable`."""
@@ -143,10 +145,10 @@ def find(
 
 
 def _without_copies(sites: Sequence[Site], shell: Shell) -> list[Site]:
-    copies = [site for site, state in zip(sites, states(sites, shell), strict=True) if state.is_inert]
-    for site in copies:
+    found = [replace(site, when_found=state) for site, state in zip(sites, states(sites, shell), strict=True)]
+    for site in (one for one in found if one.when_found.is_inert):
         shell.announce(f"{site.installation} was left out: it is a copy, and not the site {site.name}")
-    return [site for site in sites if site not in copies]
+    return [site for site in found if not site.when_found.is_inert]
 
 
 def _sites(config_maps: Sequence[Any], program: tuple[str, ...], cluster: str) -> Iterator[Site]:
