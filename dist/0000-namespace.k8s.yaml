@@ -253,6 +253,242 @@ metadata:
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.15.0
+  name: kube-flask-postgres-version
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - expression: oldObject.metadata.?annotations[?'kube-flask/postgres-version'].orValue('') != '' && object.metadata.?annotations[?'kube-flask/postgres-version'].orValue('') != '' && oldObject.metadata.?annotations[?'kube-flask/postgres-version'].orValue('') != object.metadata.?annotations[?'kube-flask/postgres-version'].orValue('')
+      name: changes
+  matchConstraints:
+    objectSelector:
+      matchExpressions:
+        - key: kube-flask/nodes
+          operator: Exists
+      matchLabels:
+        app.kubernetes.io/part-of: kube-flask
+    resourceRules:
+      - apiGroups:
+          - apps
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - statefulsets
+        scope: "*"
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - configmaps
+        scope: "*"
+  paramKind:
+    apiVersion: v1
+    kind: Pod
+  validations:
+    - expression: "!(params != null && !has(params.metadata.deletionTimestamp) && params.?status.?conditions.orValue([]).exists(one, one.type == 'Ready' && one.status == 'True')) || params.metadata.?annotations[?'kube-flask/data-version'].orValue('') == '' || int(object.metadata.?annotations[?'kube-flask/postgres-version'].orValue('')) >= int(params.metadata.?annotations[?'kube-flask/data-version'].orValue(''))"
+      messageExpression: "'the data is from PostgreSQL ' + params.metadata.?annotations[?'kube-flask/data-version'].orValue('') + ': set postgres.version back to that, or first restore the older lineage with ha restore; if that is outdated, run kubectl -n kube-flask annotate pods -l app.kubernetes.io/name=postgres,app.kubernetes.io/part-of=kube-flask kube-flask/data-version-'"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-postgres-version
+spec:
+  matchResources:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: kube-flask
+  paramRef:
+    namespace: kube-flask
+    parameterNotFoundAction: Allow
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: postgres
+        app.kubernetes.io/part-of: kube-flask
+  policyName: kube-flask-postgres-version
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-new-site
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - expression: oldObject.metadata.?annotations[?'kube-flask/site'].orValue('') == '' && object.metadata.?annotations[?'kube-flask/first-site'].orValue('') != ''
+      name: joins
+  matchConstraints:
+    objectSelector:
+      matchExpressions:
+        - key: kube-flask/nodes
+          operator: Exists
+      matchLabels:
+        app.kubernetes.io/part-of: kube-flask
+    resourceRules:
+      - apiGroups:
+          - apps
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - statefulsets
+        scope: "*"
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - configmaps
+        scope: "*"
+  paramKind:
+    apiVersion: v1
+    kind: Pod
+  validations:
+    - expression: "!(params != null && !has(params.metadata.deletionTimestamp) && params.?status.?conditions.orValue([]).exists(one, one.type == 'Ready' && one.status == 'True')) || params.metadata.?annotations[?'kube-flask/data-version'].orValue('') == '' || object.metadata.?annotations[?'kube-flask/site'].orValue('') == variables.own"
+      messageExpression: "'this installation has data of its own, so it cannot be the site ' + object.metadata.?annotations[?'kube-flask/site'].orValue('') + ': set site.name to ' + variables.own + ', or remove site; if that is outdated, run kubectl -n kube-flask annotate pods -l app.kubernetes.io/name=postgres,app.kubernetes.io/part-of=kube-flask kube-flask/data-version-'"
+  variables:
+    - expression: "params.metadata.?annotations[?'kube-flask/data-site'].orValue('') == '' ? object.metadata.?annotations[?'kube-flask/first-site'].orValue('') : params.metadata.?annotations[?'kube-flask/data-site'].orValue('')"
+      name: own
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-new-site
+spec:
+  matchResources:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: kube-flask
+  paramRef:
+    namespace: kube-flask
+    parameterNotFoundAction: Allow
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: postgres
+        app.kubernetes.io/part-of: kube-flask
+  policyName: kube-flask-new-site
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-storage
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    objectSelector:
+      matchExpressions:
+        - key: kube-flask/nodes
+          operator: Exists
+      matchLabels:
+        app.kubernetes.io/part-of: kube-flask
+    resourceRules:
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - configmaps
+        scope: "*"
+  paramKind:
+    apiVersion: v1
+    kind: Pod
+  validations:
+    - expression: "!(variables.resized || variables.moved) || !(params != null && !has(params.metadata.deletionTimestamp) && params.?status.?conditions.orValue([]).exists(one, one.type == 'Ready' && one.status == 'True')) || !has(params.metadata.ownerReferences)"
+      messageExpression: "(variables.resized ? 'set storage.size back to ' + oldObject.metadata.?annotations[?'kube-flask/storage-size'].orValue('') + ', or first enlarge the volumes with kube-flask grow' : 'volumes cannot change their StorageClass: ' + (oldObject.metadata.?annotations[?'kube-flask/storage-class'].orValue('') == '(default)' ? 'remove storage.class_name' : 'set storage.class_name back to ' + oldObject.metadata.?annotations[?'kube-flask/storage-class'].orValue(''))) + '; if the StatefulSet already has the new value, run kubectl -n kube-flask annotate configmap/ha kube-flask/storage-size- kube-flask/storage-class-'"
+  variables:
+    - expression: oldObject.metadata.?annotations[?'kube-flask/storage-size'].orValue('') != '' && object.metadata.?annotations[?'kube-flask/storage-size'].orValue('') != '' && oldObject.metadata.?annotations[?'kube-flask/storage-size'].orValue('') != object.metadata.?annotations[?'kube-flask/storage-size'].orValue('') && quantity(oldObject.metadata.?annotations[?'kube-flask/storage-size'].orValue('')).compareTo(quantity(object.metadata.?annotations[?'kube-flask/storage-size'].orValue(''))) != 0
+      name: resized
+    - expression: oldObject.metadata.?annotations[?'kube-flask/storage-class'].orValue('') != '' && object.metadata.?annotations[?'kube-flask/storage-class'].orValue('') != '' && oldObject.metadata.?annotations[?'kube-flask/storage-class'].orValue('') != object.metadata.?annotations[?'kube-flask/storage-class'].orValue('')
+      name: moved
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-storage
+spec:
+  matchResources:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: kube-flask
+  paramRef:
+    namespace: kube-flask
+    parameterNotFoundAction: Allow
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: postgres
+        app.kubernetes.io/part-of: kube-flask
+  policyName: kube-flask-storage
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-tls-mode
 spec:
   failurePolicy: Fail
@@ -688,7 +924,7 @@ spec:
         scope: "*"
   validations:
     - expression: "!variables.last || !variables.ready"
-      messageExpression: request.name + ' is the primary, so the rollout replaces it after the standbys'
+      messageExpression: "request.name + ' is the primary, so the rollout replaces it after the standbys; if its agent cannot reach the API server (see ha status): ' + 'kubectl -n ' + request.namespace + ' annotate pod ' + request.name + ' kube-flask/replace-last-'"
   variables:
     - expression: has(oldObject.metadata.annotations) && 'kube-flask/replace-last' in oldObject.metadata.annotations && oldObject.metadata.annotations['kube-flask/replace-last'] == 'true'
       name: last
@@ -803,7 +1039,7 @@ spec:
         scope: "*"
   validations:
     - expression: variables.away == '' || !variables.ready
-      messageExpression: "request.name + ' cannot restart while ' + variables.away + ' is down, so the rollout waits; if the failed instance needs the new settings to start: kubectl -n ' + request.namespace + ' delete pod ' + variables.away.replace(',', '')"
+      messageExpression: "request.name + ' cannot restart while ' + variables.away + ' is down, so the rollout waits; if the failed instance needs the new settings to start: kubectl -n ' + request.namespace + ' delete pod ' + variables.away.replace(',', '') + '; if ha status shows that it is back: ' + 'kubectl -n ' + request.namespace + ' annotate pod ' + request.name + ' kube-flask/away-'"
   variables:
     - expression: "has(oldObject.metadata.annotations) && 'kube-flask/away' in oldObject.metadata.annotations ? oldObject.metadata.annotations['kube-flask/away'] : ''"
       name: away
@@ -844,6 +1080,85 @@ metadata:
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.15.0
+  name: kube-flask-secret-copies
+spec:
+  failurePolicy: Fail
+  matchConditions:
+    - expression: request.userInfo.username == 'system:serviceaccount:kube-flask:postgres'
+      name: agent
+    - expression: request.namespace != 'kube-flask'
+      name: elsewhere
+  matchConstraints:
+    resourceRules:
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - CREATE
+          - UPDATE
+        resources:
+          - secrets
+        scope: "*"
+  validations:
+    - expression: variables.refusal == ''
+      messageExpression: "'the agents may ' + variables.refusal"
+  variables:
+    - expression: "'kube-flask/' + object.metadata.name"
+      name: source
+    - expression: object.?data.orValue({})
+      name: data
+    - expression: "oldObject == null ? dyn({}) : oldObject.?data.orValue({})"
+      name: old_data
+    - expression: object.metadata.?labels.orValue({})
+      name: labels
+    - expression: "oldObject == null ? dyn({}) : oldObject.metadata.?labels.orValue({})"
+      name: old_labels
+    - expression: object.metadata.?annotations.orValue({})
+      name: annotations
+    - expression: "oldObject == null ? dyn({}) : oldObject.metadata.?annotations.orValue({})"
+      name: old_annotations
+    - expression: object.metadata.?finalizers.orValue([])
+      name: finalizers
+    - expression: "oldObject == null ? dyn([]) : oldObject.metadata.?finalizers.orValue([])"
+      name: old_finalizers
+    - expression: object.metadata.?ownerReferences.orValue([])
+      name: owners
+    - expression: "oldObject == null ? dyn([]) : oldObject.metadata.?ownerReferences.orValue([])"
+      name: old_owners
+    - expression: "!(object.type == 'Opaque' && !object.?immutable.orValue(false)) ? 'write only mutable Secrets of the type Opaque' : !(oldObject == null || variables.old_annotations[?'kube-flask/copy-of'].orValue('') == variables.source || (!('kube-flask/copy-of' in variables.old_annotations) && size(variables.old_owners) == 0 && variables.old_labels[?'app.kubernetes.io/part-of'].orValue('') == 'kube-flask' && variables.old_data[?'password'].orValue('') == variables.data[?'password'].orValue(''))) ? 'change only their own copy of a Secret' : !(variables.data.all(k, k in [\"DATABASE_URL\", \"DATABASE_URL_DIRECT\", \"DATABASE_URL_POOLED\", \"DATABASE_URL_RO\", \"JDBC_URL\", \"JDBC_URL_DIRECT\", \"JDBC_URL_POOLED\", \"JDBC_URL_RO\", \"LIBPQ_URL\", \"LIBPQ_URL_DIRECT\", \"LIBPQ_URL_POOLED\", \"LIBPQ_URL_RO\", \"PGCONNECT_TIMEOUT\", \"PGDATABASE\", \"PGHOST\", \"PGPASSWORD\", \"PGPORT\", \"PGUSER\", \"ca.crt\", \"dbname\", \"direct-host\", \"direct-jdbc-uri\", \"direct-libpq-uri\", \"direct-port\", \"direct-uri\", \"host\", \"jdbc-uri\", \"libpq-uri\", \"password\", \"pooled-host\", \"pooled-jdbc-uri\", \"pooled-libpq-uri\", \"pooled-port\", \"pooled-uri\", \"port\", \"ro-host\", \"ro-jdbc-uri\", \"ro-libpq-uri\", \"ro-port\", \"ro-uri\", \"uri\", \"user\"] || k in variables.old_data)) ? 'add only the keys that kube-flask generates' : !(variables.labels == variables.old_labels && variables.finalizers == variables.old_finalizers) ? 'change no label or finalizer' : !(variables.annotations[?'kube-flask/copy-of'].orValue('') == variables.source && variables.annotations.all(k, k in [\"kube-flask/copy-of\", \"kube-flask/login\", \"kube-flask/owner\"] || (k in variables.old_annotations && variables.old_annotations[k] == variables.annotations[k])) && variables.old_annotations.all(k, k in [\"kube-flask/copy-of\", \"kube-flask/login\", \"kube-flask/owner\"] || (k in variables.annotations && variables.annotations[k] == variables.old_annotations[k]))) ? 'set only the annotations of a copy' : !(variables.owners.exists(o, o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' && o.name == 'kube-flask.' + object.metadata.name && !has(o.controller) && !has(o.blockOwnerDeletion)) && variables.owners.filter(o, !(o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' && o.name == 'kube-flask.' + object.metadata.name && !has(o.controller) && !has(o.blockOwnerDeletion))) == variables.old_owners.filter(o, !(o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' && o.name == 'kube-flask.' + object.metadata.name && !has(o.controller) && !has(o.blockOwnerDeletion)))) ? 'make only their Role the owner of a copy' : ''"
+      name: refusal
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
+  name: kube-flask-secret-copies
+spec:
+  policyName: kube-flask-secret-copies
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.15.0
   name: kube-flask-agents-pod-status
 spec:
   failurePolicy: Fail
@@ -869,7 +1184,7 @@ spec:
       name: instance
     - expression: oldObject.metadata.?labels[?'app.kubernetes.io/part-of'].orValue('') == 'kube-flask' && oldObject.metadata.?labels[?'app.kubernetes.io/name'].orValue('') in ['pgpool', 'todo']
       name: removable
-    - expression: "variables.instance ? ['kube-flask/away', 'kube-flask/replace-last'] : ['kube-flask/unreachable']"
+    - expression: "variables.instance ? ['kube-flask/away', 'kube-flask/replace-last', 'kube-flask/data-version', 'kube-flask/data-site'] : ['kube-flask/unreachable']"
       name: annotations
     - expression: object.metadata.?annotations.orValue({})
       name: newAnnotations
@@ -941,8 +1256,15 @@ spec:
           - pods/status
         scope: "*"
   validations:
-    - expression: "!object.status.conditions.exists(one, one.type == 'Ready' && one.status == 'True')"
-      messageExpression: request.name + ' stays unready until the PostgreSQL instances can reach it'
+    - expression: "!object.status.conditions.exists(one, one.type == 'Ready' && one.status == 'True') || !variables.holds"
+      messageExpression: request.name + ' stays unready until the PostgreSQL instances can reach it, or have not confirmed the opposite for 60 s'
+  variables:
+    - expression: dyn(object.metadata).?managedFields.orValue([]).filter(one, has(one.time)).map(one, timestamp(one.time))
+      name: writes
+    - expression: "dyn(oldObject.status).conditions.filter(one, one.type == 'Ready' && one.status != 'True').map(one, timestamp(has(one.lastProbeTime) && one.lastProbeTime != null ? one.lastProbeTime : one.lastTransitionTime))"
+      name: renewals
+    - expression: variables.renewals.exists(at, variables.writes.all(one, one < at + duration('60s')) && variables.writes.exists(one, one > at - duration('60s')))
+      name: holds
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -987,6 +1309,12 @@ rules:
       - pods/status
     verbs:
       - patch
+  - apiGroups:
+      - ""
+    resources:
+      - events
+    verbs:
+      - create
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

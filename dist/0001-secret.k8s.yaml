@@ -69,6 +69,7 @@ rules:
     verbs:
       - get
       - delete
+      - patch
   - apiGroups:
       - ""
     resourceNames:
@@ -132,7 +133,8 @@ data:
   create_secret.py: |
     """Create kube-flask's Secret and one Secret per role, with generated passwords. Existing values are never changed.
 
-    A Job runs this script from a ConfigMap, so it may use only Python's standard library. It also runs unbound_claims.py.
+    A Job runs this script from a ConfigMap, so it may use only Python's standard library. It also runs unbound_claims.py,
+    and used_secrets.py, which keeps it from replacing a deleted Secret.
     """
 
     from __future__ import annotations
@@ -153,9 +155,10 @@ data:
     from typing import Any
 
     if __package__:
-        from synth.constructs import unbound_claims
+        from synth.constructs import unbound_claims, used_secrets
     else:
         import unbound_claims  # type: ignore[import-not-found, no-redef]
+        import used_secrets  # type: ignore[import-not-found, no-redef]
 
     PART_OF = "kube-flask"
     ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -328,13 +331,38 @@ data:
         # Python 3.13's strict mode requires an Authority Key Identifier, which some clusters' certificates lack.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         api = Api(server(dict(os.environ)), (ACCOUNT / "token").read_text().strip(), context)
-        print(ensure(api, args.namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
         logins, shared = (json.loads(file.read_text()) if file else {} for file in (args.logins, args.role_keys))
-        for name, keys in wanted_secrets(logins, shared).items():
-            password = existing_password(api, args.namespace, args.secret, keys["user"]) or new_password()
-            print(ensure(api, args.namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
-        for line in unbound_claims.replace(api.call, args.namespace, dict(one.split("=") for one in args.claim)):
+        run(api, args, wanted_secrets(logins, shared))
+
+
+    def run(api: Api, args: argparse.Namespace, others: dict[str, dict[str, str]]) -> None:
+        """Create or validate each Secret. Raises SystemExit, for a deleted Secret only after the other work is done."""
+        namespace, claims = args.namespace, dict(one.split("=") for one in args.claim)
+        deleted = {
+            name: why
+            for name, why in used_secrets.refusals(api.call, namespace, claims, args.secret).items()
+            if name in (args.secret, *others)
+            and api.call("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")[0] != 200
+        }
+        if args.secret not in deleted:
+            print(ensure(api, namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
+        for name, keys in others.items():
+            if name not in deleted:
+                password = existing_password(api, namespace, args.secret, keys["user"]) or new_password()
+                print(ensure(api, namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
+        for line in unbound_claims.replace(api.call, namespace, claims):
             print(line)
+        for line in used_secrets.record(
+            api.call, namespace, claims, [args.secret, *others], f"{args.secret}-backup"
+        ):
+            print(line)
+        if deleted:
+            raise SystemExit(
+                "\n".join(
+                    f"secret {namespace}/{name} is missing, and is not generated again: {why}"
+                    for name, why in deleted.items()
+                )
+            )
 
 
     if __name__ == "__main__":
@@ -466,6 +494,98 @@ data:
         trial = {"metadata": {"generateName": "dry-run-"}, "spec": spec}
         status, claim = call("POST", f"{core}/persistentvolumeclaims?dryRun=All", trial)
         return claim["spec"] if status == 201 else None
+  used_secrets.py: |
+    """Record on the volume claims which Secrets their data is used with, so that a deleted one is not generated again.
+
+    A new passphrase cannot decrypt the backups, and a new password locks out the running applications. The record lasts as
+    long as the data, so a reinstall without the volumes starts afresh. The create-secret Job runs this module from a
+    ConfigMap, so it may use only Python's standard library.
+    """
+
+    from __future__ import annotations
+
+    import time
+    from collections.abc import Callable, Collection, Iterator, Mapping
+    from typing import Any
+
+    Call = Callable[..., tuple[int, dict[str, Any]]]
+    """Sends a method, a path and an optional body to the API server, and returns the status and the response."""
+    ANNOTATION = "kube-flask/secrets"
+    CLAIMS = "persistentvolumeclaims"
+    APPLY_S = 20
+    """How long to wait for the first claim, whose StatefulSet `kubectl apply` creates after the Job."""
+    REFUSED = (400, 403, 422)
+    """The statuses with which a cluster's own admission rules deny a change to a claim. Retrying would not help."""
+
+
+    def refusals(call: Call, namespace: str, claims: Mapping[str, str], passwords: str) -> dict[str, str]:
+        """Return, by Secret, why it must not be generated. Raises SystemExit and OSError.
+
+        claims: maps each claim to its pod. passwords: kube-flask's own Secret.
+        """
+        recover = "restore it as `kube-flask status` or `ha status` says"
+        found = _existing(call, namespace, CLAIMS, claims)
+        marked = " ".join(name for name, claim in found.items() if _recorded(claim))
+        why = {
+            secret: f"the data on {name} was used with it; {recover}. If its values are lost, allow new ones with "
+            f"`kubectl -n {namespace} annotate pvc {marked} {ANNOTATION}-`"
+            for name, claim in found.items()
+            for secret in _recorded(claim)
+        }
+        # Earlier releases left no record, but no instance starts without this Secret.
+        instances = [pod for claim, pod in claims.items() if _has_data(claim)]
+        for name, pod in _existing(call, namespace, "pods", instances).items():
+            sources = [
+                one for volume in pod["spec"]["volumes"] for one in volume.get("projected", {}).get("sources", ())
+            ]
+            is_mounted = any(one.get("secret", {}).get("name") == passwords for one in sources)
+            if is_mounted and pod["status"].get("phase") == "Running":
+                why[passwords] = f"the pod {name} still has its values; {recover}"
+        return why
+
+
+    def record(
+        call: Call, namespace: str, claims: Collection[str], secrets: Collection[str], passphrase: str
+    ) -> Iterator[str]:
+        """Write the Secrets' names to the claims, and yield lines to print. Raises SystemExit and OSError."""
+        for _ in range(APPLY_S):
+            if any(map(_has_data, found := _existing(call, namespace, CLAIMS, claims))):
+                break
+            time.sleep(1)
+        else:
+            yield "no volume claim exists yet, so a later Job would generate a deleted Secret again"
+        for name, claim in found.items():
+            # Backups outlast the setting that enables them, and their volume depends on no other Secret.
+            wanted = {passphrase} & {*secrets, *_recorded(claim)} | set(secrets if _has_data(name) else ())
+            if wanted != _recorded(claim):
+                change = {"metadata": {"annotations": {ANNOTATION: ",".join(sorted(wanted))}}}
+                status, response = call("PATCH", f"/api/v1/namespaces/{namespace}/{CLAIMS}/{name}", change)
+                why = f"claim {namespace}/{name}: the API server returned {status}: {response.get('message')}"
+                if status in REFUSED:
+                    yield f"{why}; a later Job may generate a deleted Secret again"
+                elif status not in (200, 404):
+                    raise SystemExit(why)
+
+
+    def _has_data(claim: str) -> bool:
+        return claim.startswith("data-")
+
+
+    def _recorded(claim: Mapping[str, Any]) -> set[str]:
+        return set(filter(None, (claim["metadata"].get("annotations") or {}).get(ANNOTATION, "").split(",")))
+
+
+    def _existing(call: Call, namespace: str, resource: str, names: Collection[str]) -> dict[str, dict[str, Any]]:
+        found = {name: _get(call, f"/api/v1/namespaces/{namespace}/{resource}/{name}") for name in names}
+        return {name: one for name, one in found.items() if one and "deletionTimestamp" not in one["metadata"]}
+
+
+    def _get(call: Call, path: str) -> dict[str, Any]:
+        """Return the object, or nothing if it does not exist. Any other failure must not pass for an absent record."""
+        status, response = call("GET", path)
+        if status not in (200, 404):
+            raise SystemExit(f"GET {path}: the API server returned {status}: {response.get('message')}")
+        return response if status == 200 else {}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -479,14 +599,14 @@ metadata:
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.15.0
-  name: create-secret-5f69b26942
+  name: create-secret-8b35b825ce
   namespace: kube-flask
 spec:
   backoffLimit: 10
   template:
     metadata:
       annotations:
-        checksum/config: 02ac6b3226f864e1
+        checksum/config: 4cf1c35dcdd07d16
       labels:
         app.kubernetes.io/component: create-secret
         app.kubernetes.io/instance: kube-flask
