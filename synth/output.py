@@ -57,4 +57,8 @@ def _is_ours(file: Path) -> bool:
     from synth.constructs.metadata import PLATFORM
 
     name = FILE.fullmatch(file.name)
-    return name is not None and name[1] in dict(CHARTS) and f"{PLATFORM}: ".encode() in file.read_bytes()
+    if name is None or name[1] not in dict(CHARTS):
+        return False
+    # The Roles for the applications' namespaces have only the label.
+    marks = f"{PLATFORM}: ", "app.kubernetes.io/managed-by: kube-flask\n"
+    return any(mark.encode() in file.read_bytes() for mark in marks)

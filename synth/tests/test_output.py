@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from synth.__main__ import main
+from synth.constructs.charts import FILES
 from synth.settings import Settings
 from synth.toolchain import ToolchainError, prepare
 
@@ -76,6 +77,18 @@ def test_writes_to_cdk8s_outdir_and_removes_only_its_own_stale_files(synth: Synt
         "0099-mine.k8s.yaml",
         "mine.txt",
     ]
+
+
+@pytest.mark.full
+def test_every_file_is_removed_when_its_settings_are_gone(
+    synth: Synth, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    sets = "databases.shop=", "roles.shop.namespaces=web", "monitoring.alerts=true"
+    done = synth("--out", str(tmp_path), *(f"--set={one}" for one in sets))
+    assert len(list(tmp_path.iterdir())) == len(FILES), done.stderr
+    request.getfixturevalue("built")
+    synth("--out", str(tmp_path))
+    assert [path.name for path in tmp_path.iterdir()] == ["0005-todo.k8s.yaml"]
 
 
 def test_failpoints_are_not_written_to_dist(synth: Synth, tmp_path: Path) -> None:
