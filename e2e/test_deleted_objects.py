@@ -5,6 +5,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
@@ -23,7 +24,9 @@ from e2e.support.waiting import eventually
 
 SECRETS = ("kube-flask", "kube-flask-backup", "db-shop")
 APPLY_DIST = "kubectl apply --server-side -f dist"
-JOB, INSTANCES = (f"--selector=app.kubernetes.io/name={name}" for name in ("create-secret", "postgres"))
+JOB, INSTANCES, POOLERS = (
+    f"--selector=app.kubernetes.io/name={name}" for name in ("create-secret", "postgres", "pgpool")
+)
 KUBELET_S = 100
 """The kubelet updates a pod's volumes within 90 s, and usually at once if the pod is annotated."""
 
@@ -110,6 +113,10 @@ def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[D
                 file.unlink()
 
 
+def exported_roles(kubectl: Kubectl, pooler: str) -> list[str]:
+    return list(json.loads(kubectl("exec", pooler, "--", "ha", "secrets", "export"))["logins"])
+
+
 def wait_for_volumes(kubectl: Kubectl, condition: str) -> None:
     """Wait until a shell condition holds in every instance's pod."""
     for pod in kubectl("get", "pods", INSTANCES, "--output=name").split():
@@ -135,6 +142,9 @@ def test_deleted_secrets_are_named_not_generated_again_and_restored_as_the_manua
     eventually(
         lambda: json.dumps(kubectl.get("pvc", "data-postgres-0")), lambda seen: "db-shop" in seen, within=30
     )
+    # A pooler reads a new role's Secret within seconds, and cannot restore it before.
+    for pod in kubectl("get", "pods", POOLERS, "--output=name").split():
+        eventually(partial(exported_roles, kubectl, pod), lambda roles: "shop" in roles, within=30)
     kubectl("delete", "secret", *SECRETS)
 
     why, done = " ".join(status(kubectl, leader)["why"]), kube_flask_status(settings)
