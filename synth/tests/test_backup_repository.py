@@ -46,9 +46,14 @@ def agents(*sets: str) -> AgentSettings:
 
 def test_the_default_manifests_do_not_mention_backups(release: Platform) -> None:
     # The NetworkPolicies and the certificate's names are the same whichever pods exist. The inventory lists the former.
+    scripts = release.one("ConfigMap", "create-secret")
     others = [
-        doc for doc in release.docs if not re.match("kube-flask-|certificates", doc["metadata"]["name"])
+        doc
+        for doc in release.docs
+        if doc is not scripts and not re.match("kube-flask-|certificates", doc["metadata"]["name"])
     ]
+    # So is the Job's code, which knows the passphrase's name.
+    others += [text for name, text in scripts["data"].items() if not name.endswith(".py")]
     assert "backup" not in str(others).replace('"name": "kube-flask-backup"', "")
     assert agents().backup.on is False
 

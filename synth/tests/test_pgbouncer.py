@@ -168,6 +168,7 @@ def test_the_primary_adds_the_pgbouncer_keys_to_a_secret_of_an_earlier_release(
     shop = Declared.parse(platform.one("ConfigMap", "ha")["data"]).roles["shop"]
     RoleSecrets(server, Secrets()).refresh({"shop": shop}, update_keys=True)
     assert server.written == written
-    [rule] = [rule for rule in platform.one("Role", "postgres")["rules"] if rule["resources"] == ["secrets"]]
+    rules = platform.one("Role", "postgres")["rules"]
+    [rule] = [rule for rule in rules if rule["resources"] == ["secrets"] and rule["verbs"] != ["get"]]
     assert "db-shop" in rule["resourceNames"]
     assert "patch" in rule["verbs"]
