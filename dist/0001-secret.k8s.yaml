@@ -338,11 +338,13 @@ data:
     def run(api: Api, args: argparse.Namespace, others: dict[str, dict[str, str]]) -> None:
         """Create or validate each Secret. Raises SystemExit, for a deleted Secret only after the other work is done."""
         namespace, claims = args.namespace, dict(one.split("=") for one in args.claim)
+        passphrase = f"{args.secret}-backup"
+        # A role's password loses no data, and a dropped role may be declared again.
+        guarded = [args.secret, *({passphrase} & others.keys())]
         deleted = {
             name: why
             for name, why in used_secrets.refusals(api.call, namespace, claims, args.secret).items()
-            if name in (args.secret, *others)
-            and api.call("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")[0] != 200
+            if name in guarded and api.call("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")[0] != 200
         }
         if args.secret not in deleted:
             print(ensure(api, namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
@@ -352,9 +354,7 @@ data:
                 print(ensure(api, namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
         for line in unbound_claims.replace(api.call, namespace, claims):
             print(line)
-        for line in used_secrets.record(
-            api.call, namespace, claims, [args.secret, *others], f"{args.secret}-backup"
-        ):
+        for line in used_secrets.record(api.call, namespace, claims, guarded, passphrase):
             print(line)
         if deleted:
             raise SystemExit(
@@ -497,7 +497,7 @@ data:
   used_secrets.py: |
     """Record on the volume claims which Secrets their data is used with, so that a deleted one is not generated again.
 
-    A new passphrase cannot decrypt the backups, and a new password locks out the running applications. The record lasts as
+    A new passphrase cannot decrypt the backups, and new internal passwords lock out the running pods. The record lasts as
     long as the data, so a reinstall without the volumes starts afresh. The create-secret Job runs this module from a
     ConfigMap, so it may use only Python's standard library.
     """
@@ -599,14 +599,14 @@ metadata:
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.15.0
-  name: create-secret-8b35b825ce
+  name: create-secret-986420dc52
   namespace: kube-flask
 spec:
   backoffLimit: 10
   template:
     metadata:
       annotations:
-        checksum/config: 4cf1c35dcdd07d16
+        checksum/config: 86d689ed917095f0
       labels:
         app.kubernetes.io/component: create-secret
         app.kubernetes.io/instance: kube-flask

@@ -22,7 +22,9 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, status, wait_healthy
 from e2e.support.waiting import eventually
 
-SECRETS = ("kube-flask", "kube-flask-backup", "db-shop")
+GUARDED = ("kube-flask", "kube-flask-backup")
+"""The Secrets that the Job never generates a second time."""
+SECRETS = (*GUARDED, "db-shop")
 APPLY_DIST = "kubectl apply --server-side -f dist"
 JOB, INSTANCES, POOLERS = (
     f"--selector=app.kubernetes.io/name={name}" for name in ("create-secret", "postgres", "pgpool")
@@ -140,7 +142,7 @@ def test_deleted_secrets_are_named_not_generated_again_and_restored_as_the_manua
     wait_for_volumes(kubectl, "grep -q db-shop /etc/kube-flask/config/objects.json")
     # The record on the claims is the Job's last step.
     eventually(
-        lambda: json.dumps(kubectl.get("pvc", "data-postgres-0")), lambda seen: "db-shop" in seen, within=30
+        lambda: json.dumps(kubectl.get("pvc", "data-postgres-0")), lambda seen: SECRETS[1] in seen, within=30
     )
     # A pooler reads a new role's Secret within seconds, and cannot restore it before.
     for pod in kubectl("get", "pods", POOLERS, "--output=name").split():
@@ -152,17 +154,20 @@ def test_deleted_secrets_are_named_not_generated_again_and_restored_as_the_manua
     assert [name for name in SECRETS if f"the Secret {name} is missing" not in why] == []
     assert (done.returncode, set(missing.split(", "))) == (1, {f"Secret {name}" for name in SECRETS}), done
 
+    restore = sections(ROOT / "docs" / "how-to" / "operations.md")["Restore a deleted Secret"][0]
+    shop.run_blocks([f"set -o pipefail\n{restore.text}"])
+
+    kubectl("delete", "secret", *GUARDED)
     kubectl("delete", "job", JOB, "--cascade=foreground")
     shop.run_blocks([APPLY_DIST])
     eventually(
         lambda: kubectl("logs", JOB, "--tail=-1"),
-        lambda log: all(f"/{name} is missing, and is not generated again" in log for name in SECRETS),
+        lambda log: all(f"/{name} is missing, and is not generated again" in log for name in GUARDED),
         within=DEADLINES.command,
     )
-    assert kubectl("get", "secret", *SECRETS, "--ignore-not-found", "--output=name") == ""
+    assert kubectl("get", "secret", *GUARDED, "--ignore-not-found", "--output=name") == ""
 
     wait_for_volumes(kubectl, "test ! -e /etc/kube-flask/backup/password")
-    restore = sections(ROOT / "docs" / "how-to" / "operations.md")["Restore a deleted Secret"][0]
     shop.run_blocks([f"set -o pipefail\n{restore.text}"])
     # A failed comparison must not print the passwords.
     is_same = values() == before

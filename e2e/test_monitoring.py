@@ -188,7 +188,6 @@ def exporters(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Itera
         wait_healthy(target)
         drop_declared(target, kubectl, before, more)
         kubectl("delete", "--ignore-not-found", f"secret/db-{EXPORTER}")
-        kubectl("annotate", "pvc", "--all", "kube-flask/secrets-")
         drops = f"DROP DATABASE IF EXISTS {EXPORTER} WITH (FORCE)", f"DROP ROLE IF EXISTS {EXPORTER}"
         noted = f"DELETE FROM kube_flask.applied WHERE name = '{EXPORTER}'"
         psql(kubectl, primary(target).name, *drops, noted, database="repmgr")

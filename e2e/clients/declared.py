@@ -163,8 +163,6 @@ def drop_declared(
 ) -> None:
     """Drop the databases, roles and Secrets. Agents never drop them, even when they are no longer declared."""
     kubectl("delete", "--ignore-not-found", *(f"secret/db-{role.replace('_', '-')}" for role in roles))
-    # Otherwise the Job would take these Secrets for deleted by mistake, and refuse to generate them for a later test.
-    kubectl("annotate", "pvc", "--all", "kube-flask/secrets-")
     primary_name = primary(target).name
     drops = [f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)' for name in databases]
     psql(kubectl, primary_name, *drops, *(f'DROP ROLE IF EXISTS "{name}"' for name in roles))

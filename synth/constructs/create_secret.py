@@ -205,11 +205,13 @@ def main(argv: list[str]) -> None:
 def run(api: Api, args: argparse.Namespace, others: dict[str, dict[str, str]]) -> None:
     """Create or validate each Secret. Raises SystemExit, for a deleted Secret only after the other work is done."""
     namespace, claims = args.namespace, dict(one.split("=") for one in args.claim)
+    passphrase = f"{args.secret}-backup"
+    # A role's password loses no data, and a dropped role may be declared again.
+    guarded = [args.secret, *({passphrase} & others.keys())]
     deleted = {
         name: why
         for name, why in used_secrets.refusals(api.call, namespace, claims, args.secret).items()
-        if name in (args.secret, *others)
-        and api.call("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")[0] != 200
+        if name in guarded and api.call("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")[0] != 200
     }
     if args.secret not in deleted:
         print(ensure(api, namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
@@ -219,9 +221,7 @@ def run(api: Api, args: argparse.Namespace, others: dict[str, dict[str, str]]) -
             print(ensure(api, namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
     for line in unbound_claims.replace(api.call, namespace, claims):
         print(line)
-    for line in used_secrets.record(
-        api.call, namespace, claims, [args.secret, *others], f"{args.secret}-backup"
-    ):
+    for line in used_secrets.record(api.call, namespace, claims, guarded, passphrase):
         print(line)
     if deleted:
         raise SystemExit(

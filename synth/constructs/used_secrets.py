@@ -1,6 +1,6 @@
 """Record on the volume claims which Secrets their data is used with, so that a deleted one is not generated again.
 
-A new passphrase cannot decrypt the backups, and a new password locks out the running applications. The record lasts as
+A new passphrase cannot decrypt the backups, and new internal passwords lock out the running pods. The record lasts as
 long as the data, so a reinstall without the volumes starts afresh. The create-secret Job runs this module from a
 ConfigMap, so it may use only Python's standard library.
 """

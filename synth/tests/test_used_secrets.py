@@ -50,7 +50,7 @@ def cluster():
     return Cluster()
 
 
-@pytest.mark.parametrize("name", ["main", *OTHERS])
+@pytest.mark.parametrize("name", ["main", "main-backup"])
 def test_a_deleted_secret_is_not_generated_again_and_blocks_no_other(cluster, name):
     cluster.run()
     saved = cluster.objects.pop(f"secrets/{name}")
@@ -74,7 +74,14 @@ def test_new_values_are_generated_once_the_user_allows_it_or_the_data_is_gone(cl
     assert "main-backup" in cluster.secrets()
 
 
-def test_the_passphrase_stays_recorded_without_the_setting_but_a_removed_role_does_not(cluster):
+def test_a_dropped_role_can_be_declared_again(cluster):
+    cluster.run()
+    del cluster.objects["secrets/db-shop"]
+    cluster.run()
+    assert "db-shop" in cluster.secrets()
+
+
+def test_the_passphrase_stays_recorded_without_the_setting(cluster):
     cluster.run()
     cluster.run({})
     recorded = [cluster.objects[path]["metadata"]["annotations"][ANNOTATION] for path in (DATA, STORE)]
@@ -116,7 +123,7 @@ def test_the_job_waits_for_the_first_claim_but_not_for_ever(cluster, monkeypatch
     assert "no volume claim exists yet" in capsys.readouterr().out
     monkeypatch.setattr(used_secrets.time, "sleep", lambda _: cluster.objects.update({DATA: claim}))
     cluster.run()
-    assert claim["metadata"]["annotations"] == {ANNOTATION: "db-shop,main,main-backup"}
+    assert claim["metadata"]["annotations"] == {ANNOTATION: "main,main-backup"}
 
 
 def test_a_cluster_that_denies_changes_to_claims_does_not_fail_the_job(cluster, capsys):
