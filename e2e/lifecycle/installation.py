@@ -102,11 +102,16 @@ class Pod:
         return f"{self._installation.name}/{self.name}"
 
     def start(self) -> None:
-        """Start the agent unless it runs."""
+        """Start the agent unless it runs, and wait for the pod's mounts, which a command in the pod needs."""
         if not self.pid:
             own_folder(self.volume)
+            # The child closes its descriptors once it has mounted everything, or when it exits.
+            reader, writer = os.pipe()
             with open(os.devnull, "rb") as nothing, open(self.log, "ab") as log:
                 self.pid = namespaces.fork_init(self._boot, nothing, log, log)
+            os.close(writer)
+            with open(reader, "rb") as mounted:
+                mounted.read()
 
     @property
     def log(self) -> Path:
