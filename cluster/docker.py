@@ -183,6 +183,8 @@ def _start(shell: Shell, settings: Settings, restricted: bool) -> str:
         raise StepFailed(
             "cannot connect to the Docker engine", "start Docker Desktop, or `sudo systemctl start docker`"
         )
+    if shutil.which("dockerd") is None:
+        raise StepFailed("the Docker engine is not installed", "install the package docker.io")
     for file in PID_FILES:
         _remove_stale_pid_file(file)
     wrapper = settings.cache / RUNTIME if restricted else None

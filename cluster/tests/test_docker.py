@@ -4,8 +4,10 @@ from pathlib import Path
 
 import pytest
 
+from cluster import docker
 from cluster.docker import RUNTIME, Engine, dockerd_command, lacks_sys_resource, parse_engine, runtime_text
 from cluster.offline.runtime_wrapper import strip
+from cluster.shell import StepFailed
 
 
 @pytest.mark.parametrize(
@@ -36,6 +38,14 @@ def test_a_status_without_capabilities_counts_as_unrestricted() -> None:
 )
 def test_engine_from_docker_info(text: str, expected: Engine | None) -> None:
     assert parse_engine(text) == expected
+
+
+def test_a_client_without_an_engine_gets_one_clear_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(docker.os, "geteuid", lambda: 0)
+    monkeypatch.setattr(docker.sys, "platform", "linux")
+    monkeypatch.setattr(docker.shutil, "which", lambda program: program if program == "docker" else None)
+    with pytest.raises(StepFailed, match="the Docker engine is not installed"):
+        docker._start(None, None, restricted=True)
 
 
 def test_the_wrapper_is_registered_only_where_it_is_needed() -> None:
