@@ -24,7 +24,7 @@ from ha.postgres.config.alter_system import (
     command_line,
 )
 from ha.postgres.data_directory import Volume
-from ha.postgres.limits.backends import is_logical_walsender, terminate
+from ha.postgres.limits.backends import is_foreign_walsender, terminate
 from ha.postgres.limits.cpu_priority import BELOW_AGENT, title_of
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_query import STATUS, read_status
@@ -141,14 +141,14 @@ class Server(Child):
     def _hurry_walsenders(self) -> None:
         """Keep walsenders from delaying a fast shutdown, during which clients wait.
 
-        PostgreSQL waits until every standby and logical consumer has acknowledged all WAL. So standbys now get the
-        short wal_sender_timeout. Many logical consumers acknowledge only once a minute, so their walsenders are
-        terminated. They reconnect to the next primary and resume from their slot.
+        PostgreSQL waits until every standby and logical consumer has acknowledged all WAL. So the instances now get the
+        short wal_sender_timeout. Many logical consumers acknowledge only once a minute, and a user's own replica may be
+        far behind, so their walsenders are terminated. They get the rest from the next primary.
         """
         timeout = f"wal_sender_timeout = '{self._settings.timing.wal_sender_timeout_s}s'\n"
         put(self._settings.run / STOPPING, timeout)
         for title, pid in ((title_of(pid), pid) for pid, _, parent, _ in processes() if parent in self.pids):
-            if is_logical_walsender(title):
+            if is_foreign_walsender(title):
                 terminate(pid, Reason.SHUTDOWN, "its consumer would delay the shutdown")
             elif " walsender " in title:
                 # Signal the walsender directly, because a postmaster that is shutting down does not forward SIGHUP.

@@ -12,7 +12,7 @@ from ha.base.process import send
 from ha.base.terminations import Reason, record
 from ha.postgres.limits.cpu_priority import title_of
 
-__all__ = ["is_logical_walsender", "is_own_process", "is_parallel_worker", "terminate", "waits_for_standby"]
+__all__ = ["is_foreign_walsender", "is_own_process", "is_parallel_worker", "terminate", "waits_for_standby"]
 
 ADDRESS = r"(\S+\(\d+\)|\[local\])"
 BACKGROUND = re.compile(
@@ -20,8 +20,8 @@ BACKGROUND = re.compile(
     r"|autovacuum (launcher|worker)|logical replication|slotsync worker|io worker)\b"
 )
 WALSENDER = re.compile(rf"postgres: (\S+: )?walsender \S.* {ADDRESS}( |$)")
-CONSUMER = re.compile(rf"walsender \S+ \S.* {ADDRESS}( |$)")
-"""Matches the title of a logical walsender, the only kind that names a database between user and address."""
+OWN_WALSENDER = re.compile(rf"postgres: (\S+: )?walsender repmgr(\.twin)? {ADDRESS}( |$)")
+"""Matches the walsender of an instance. A logical one would name a database between the user and the address."""
 CLIENT = re.compile(rf" {ADDRESS}( |$)")
 """Distinguishes a client's title, which begins with its role's name, from those of BACKGROUND."""
 SYNC_WAIT = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+\s*$")
@@ -37,9 +37,9 @@ def is_parallel_worker(title: str) -> bool:
     return " parallel worker " in title and not CLIENT.search(title)
 
 
-def is_logical_walsender(title: str) -> bool:
-    """Return whether a process title is that of a logical replication walsender."""
-    return CONSUMER.search(title) is not None
+def is_foreign_walsender(title: str) -> bool:
+    """Return whether a process sends WAL to a logical consumer, or to a replica that is none of the instances."""
+    return bool(WALSENDER.match(title)) and not OWN_WALSENDER.match(title)
 
 
 def waits_for_standby(title: str) -> bool:

@@ -15,7 +15,7 @@ from ha.postgres import server as postgres
 from ha.postgres.config.files import Admission, render_config
 from ha.postgres.conninfo import conninfo, upstream_settings
 from ha.postgres.data_directory import Volume
-from ha.postgres.limits.backends import is_logical_walsender
+from ha.postgres.limits.backends import is_foreign_walsender
 from ha.postgres.server import clear_stale_socket
 from ha.postgres.sessions.platform_sessions import AGENT
 from ha.postgres.sessions.sql import QueryFailed
@@ -158,12 +158,15 @@ def test_limits_below_what_the_data_now_requires_are_detected(
         ("postgres: walsender report shop [local] START_REPLICATION", True),
         ("postgres: postgres-0: walsender repmgr 10.244.1.6(52494) streaming 0/61C0AC0", False),
         ("postgres: postgres-0: walsender repmgr 10.244.1.6(52494)", False),
+        ("postgres: postgres-0: walsender repmgr.twin 10.244.1.6(52494) streaming 0/61C0AC0", False),
+        ("postgres: postgres-0: walsender repmgr shop 10.244.1.6(52494) START_REPLICATION", True),
+        ("postgres: postgres-0: walsender report 10.244.1.6(52494) streaming 0/61C0AC0", True),
         ("postgres: postgres-0: report shop 10.244.1.6(52494) idle", False),
         ("", False),
     ],
 )
-def test_logical_walsenders_are_distinguished_from_physical_ones(title: str, expected: bool) -> None:
-    assert is_logical_walsender(title) is expected
+def test_only_the_instances_walsenders_may_delay_a_shutdown(title: str, expected: bool) -> None:
+    assert is_foreign_walsender(title) is expected
 
 
 @pytest.mark.parametrize("length", [24, 8192])
