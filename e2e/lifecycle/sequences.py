@@ -46,6 +46,7 @@ NAMED = {
     "takeover-back-before-the-first-backup": "outage:backups:2 takeover takeover",
     "restart-with-unarchived-wal": "outage:all:2 write:burst restart",
     "takeover-with-unarchived-wal": "failover outage:active:3 write:burst takeover:dead",
+    "switch-back-after-a-failover": "switch failover switch failover",
 }
 
 

@@ -321,7 +321,7 @@ class Archiving:
     def _push_all(self, term: ArchiveTerm, up_to: int) -> None:
         """Archive, in order, each complete segment that ends at or before the acknowledged LSN `up_to`."""
         for name in histories(self._named, term.before, term.timeline):
-            # A missing history file does no harm, because the newest one lists all earlier timelines.
+            # A missing history file can be derived from the newest one, which lists all earlier timelines.
             if (self._wal / name).exists():
                 self.tool.push(self.lineage, self._wal / name)
         self._named = term.timeline

@@ -26,6 +26,7 @@ from ha.postgres.data_removal import (
 )
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.version import why_unsupported
+from ha.postgres.wal.timeline_files import add_missing_histories
 from ha.postgres.wal.wal_end import end_at, partial_record
 from ha.postgres.wal.wal_names import Segment, history_name, segment_of
 from ha.site.copy_files import checkpoint, is_consistent, wal_end
@@ -388,6 +389,7 @@ class Follower:
     def _seal(self, marker: Marker) -> None:
         """Stop replaying for good, and give the copy a name by which the first primary can vouch for it."""
         self._stop_replay()
+        add_missing_histories(self._copy)
         # PostgreSQL would ask the new primary for the rest of a partial record, which that primary may never have had.
         timeline, end = wal_end(self._copy)
         for file in partial_record(self._copy, end):

@@ -146,7 +146,7 @@ def _push_last_wal(repository: Repository, retirement: Retirement, pgdata: Path)
     before = ancestors_of(wal, timeline)
     repository.configure_reader()
     for name in histories(archived.timeline, before, timeline):
-        # A missing history file does no harm, because the newest one lists all earlier timelines.
+        # The other site derives a missing history file from the newest one, which lists all earlier timelines.
         if (wal / name).exists():
             repository.push(retirement.lineage, wal / name)
     for number in range(archived.number + 1, segment_of(end - 1) + 1):
