@@ -3,7 +3,6 @@
 The tests share one installation, and each leaves it synced with the settings `RIGHT`.
 """
 
-import base64
 import json
 import re
 from collections.abc import Callable, Iterator
@@ -17,9 +16,10 @@ from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support.argo_cd import Application, State, argo_cd
 from e2e.support.kubectl import Kubectl
-from e2e.support.other_deployment import OtherDeployment
+from e2e.support.other_deployment import GUARDS, OtherDeployment
+from e2e.support.version_images import load_newest
 from e2e.support.waiting import eventually
-from synth.settings.versions import DEFAULT
+from synth.settings.versions import DEFAULT, MAJORS
 
 pytestmark = pytest.mark.full
 
@@ -43,7 +43,6 @@ IMMUTABLE = "updates to statefulset spec for fields other than"
 """Kubernetes' own message. A server-side diff reports only the first object that it finds refused."""
 COMPARE_OPTIONS = "argocd.argoproj.io/compare-options"
 INSTANCES = "--selector=app.kubernetes.io/name=postgres"
-GUARDS = "validatingwebhookconfigurations,validatingadmissionpolicies,validatingadmissionpolicybindings"
 
 
 @dataclass
@@ -52,6 +51,8 @@ class GitOps:
 
     other: OtherDeployment
     application: Application
+    version: tuple[str, ...]
+    """The settings for the newest major version, so that a commit can lower it."""
     head: str = ""
     trees: dict[tuple[str, ...], str] = field(default_factory=dict)
     """The Git tree of all settings so far, because synth takes seconds."""
@@ -60,7 +61,7 @@ class GitOps:
         """Commit the manifests for the settings `RIGHT` with these changes."""
         git = self.application.git
         if sets not in self.trees:
-            self.other.synth(*RIGHT, *sets)
+            self.other.synth(*RIGHT, *self.version, *sets)
             git("add", "--all")
             self.trees[sets] = git("write-tree")
         parents = ("-p", self.head) if self.head else ()
@@ -82,24 +83,9 @@ class GitOps:
             DEADLINES.healthy,
         )
 
-    def sql(self, statement: str) -> str:
-        """Run a statement as an application does, through the poolers."""
-        url = base64.b64decode(self.other("get", "secret/db-shop", "--output=jsonpath={.data.LIBPQ_URL}"))
-        psql = "psql", "--no-psqlrc", "-qAt", url.decode(), f"--command={statement}"
-        return self.other("exec", "postgres-0", "--container=postgres", "--", *psql).strip()
-
     def write(self) -> None:
         """Commit a row at the first attempt."""
-        assert self.sql("INSERT INTO orders DEFAULT VALUES RETURNING 'stored'") == "stored"
-
-    def healthy_primary(self) -> str:
-        """Wait until `ha status` reports a healthy cluster, and return its primary."""
-        status = "exec", "postgres-0", "--container=postgres", "--", "ha", "status", "--json"
-        report = eventually(
-            lambda: json.loads(self.other(*status)), lambda seen: seen["healthy"], within=DEADLINES.healthy
-        )
-        [name] = [node["name"] for node in report["nodes"] if node["role"] == "primary"]
-        return str(name)
+        assert self.other.as_client("INSERT INTO orders DEFAULT VALUES RETURNING 'stored'") == "stored"
 
     def objects(self) -> dict[str, Any]:
         """Return the identity and the content of the objects that clients depend on."""
@@ -143,13 +129,15 @@ def gitops(
     folder = tmp_path_factory.mktemp("repository")
     try:
         with argo_cd(settings, kubectl, folder, settings.root / "build" / "argo-cd") as application:
-            gitops = GitOps(OtherDeployment(settings, kubectl, folder, NAMESPACE), application)
+            gitops = GitOps(
+                OtherDeployment(settings, kubectl, folder, NAMESPACE), application, load_newest(settings)
+            )
             gitops.commit()
             application.create(documented_application(settings))
             gitops.settle()
-            gitops.healthy_primary()
+            gitops.other.healthy_primary()
             create = "CREATE TABLE IF NOT EXISTS orders (id serial)"
-            eventually(lambda: gitops.sql(create), lambda _: True, within=DEADLINES.served)
+            eventually(lambda: gitops.other.as_client(create), lambda _: True, within=DEADLINES.served)
             yield gitops
     finally:
         for namespace in (NAMESPACE, ELSEWHERE):
@@ -159,25 +147,23 @@ def gitops(
 def test_a_parameter_follows_its_commit(gitops: GitOps) -> None:
     gitops.commit("postgres.parameters.work_mem=9MB")
     gitops.settle()
-    eventually(lambda: gitops.sql("SHOW work_mem"), "9MB".__eq__, within=DEADLINES.served)
+    eventually(lambda: gitops.other.as_client("SHOW work_mem"), "9MB".__eq__, within=DEADLINES.served)
     gitops.commit()
     gitops.settle()
 
 
 def test_the_application_stays_synced_through_a_failover(gitops: GitOps) -> None:
     gitops.write()
-    rows, old = gitops.sql("SELECT count(*) FROM orders"), gitops.healthy_primary()
+    rows, old = gitops.other.as_client("SELECT count(*) FROM orders"), gitops.other.healthy_primary()
     gitops.other("delete", "pod", old, "--force", "--grace-period=0")
-    eventually(gitops.healthy_primary, old.__ne__, within=DEADLINES.healthy)
+    eventually(gitops.other.healthy_primary, old.__ne__, within=DEADLINES.healthy)
     gitops.settle()
-    assert gitops.sql("SELECT count(*) FROM orders") == rows
+    assert gitops.other.as_client("SELECT count(*) FROM orders") == rows
     gitops.write()
 
 
 @pytest.mark.parametrize("server_side_diff", [True, False], ids=["documented", "without-server-side-diff"])
-def test_a_wrong_commit_changes_nothing_and_says_what_to_do(
-    gitops: GitOps, settings: Settings, server_side_diff: bool
-) -> None:
+def test_a_wrong_commit_changes_nothing_and_says_what_to_do(gitops: GitOps, server_side_diff: bool) -> None:
     """With a server-side diff the comparison fails. Without one, the sync fails at its first object."""
     versions = (
         "get",
@@ -186,14 +172,14 @@ def test_a_wrong_commit_changes_nothing_and_says_what_to_do(
         "-o=jsonpath={.items[*].metadata.annotations.kube-flask/data-version}",
     )
     eventually(
-        lambda: gitops.other(*versions).split(), ([str(settings.major)] * 3).__eq__, within=DEADLINES.served
+        lambda: gitops.other(*versions).split(), ([str(max(MAJORS))] * 3).__eq__, within=DEADLINES.served
     )
     before = gitops.objects()
     if not server_side_diff:
         gitops.application.patch({"metadata": {"annotations": {COMPARE_OPTIONS: None}}})
     try:
         for sets, advice in REFUSED.items():
-            if sets == (f"postgres.version={settings.major}",) or not (server_side_diff or sets in SYNCED):
+            if not (server_side_diff or sets in SYNCED):
                 continue
             gitops.commit(*sets)
             if server_side_diff:

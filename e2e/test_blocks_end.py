@@ -122,7 +122,7 @@ def test_the_printed_command_ends_the_hold_of_a_primary_without_the_api_server(
         warning(kubectl, name, f"{name} cannot reach the Kubernetes API server")
         command = warning(kubectl, name, f"a rollout may stop at {name}").rpartition(": ")[2]
         kubectl("rollout", "restart", "statefulset/postgres")
-        # The controller's Event quotes this refusal, but Kubernetes drops Events after many recent rollouts.
+        # Kubernetes drops Events after many recent rollouts, so test_wrong_settings.py checks the one that quotes this.
         [refusal] = deletion_errors(kubectl, [name])
         assert f"annotate pod {name} kube-flask/replace-last-" in refusal
         time.sleep(5)  # An allowed deletion follows the restart at once.

@@ -8,7 +8,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
-from e2e.support.other_deployment import OtherDeployment
+from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
 from e2e.test_second_platform import try_delete
 
@@ -19,7 +19,6 @@ NAME = "reader"
 ITS, OURS = (f"--selector=app.kubernetes.io/part-of={one}" for one in (f"{NAME}-kube-flask", "kube-flask"))
 INSTANCES = [f"{NAME}-postgres-{ordinal}" for ordinal in range(3)]
 HAS_DATABASE = "SELECT count(*) FROM pg_database WHERE datname = 'beside'"
-GUARDS = "validatingwebhookconfigurations,validatingadmissionpolicies,validatingadmissionpolicybindings"
 
 
 @pytest.fixture

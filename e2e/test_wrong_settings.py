@@ -13,8 +13,9 @@ from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.clients.declared import namespace
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.other_deployment import OtherDeployment
+from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
+from e2e.test_rollout import deletion_errors
 
 pytestmark = pytest.mark.full
 
@@ -22,7 +23,6 @@ NAMESPACE, WEB = "wrong-settings", "wrong-settings-web"
 BASE = ("postgres.pods.node_selector.pool=none", "pgpool.pods.node_selector.pool=none", "databases.shop=")
 EAST = ("backup.kind=gcs", "backup.bucket=acme", "site.first=east", "site.name=east")
 GUARDED = ("configmap/ha", "statefulset/postgres")
-GUARDS = "validatingwebhookconfigurations,validatingadmissionpolicies,validatingadmissionpolicybindings"
 ENFORCE = "pod-security.kubernetes.io/enforce"
 
 
@@ -116,6 +116,29 @@ def test_the_volumes_change_only_with_their_stateful_set(other: OtherDeployment)
         expect(other, refusal, objects=1)
     other("delete", "statefulset/postgres", "--cascade=orphan")
     expect(other, None)
+
+
+@pytest.mark.parametrize("annotation", ["replace-last=true", "away=postgres-1"])
+def test_a_held_rollout_is_an_event_that_names_the_command(other: OtherDeployment, annotation: str) -> None:
+    """No agent runs, so the Event does not depend on one."""
+    other.apply(*BASE)
+    set_ready(other, 0, 1, 2)
+    other("annotate", "pod/postgres-2", f"kube-flask/{annotation}")
+    eventually(lambda: deletion_errors(other, ["postgres-2"]), all, within=DEADLINES.service)
+    uid = "get", "pod/postgres-2", "--ignore-not-found", "--output=jsonpath={.metadata.uid}"
+    held = other(*uid)
+    other("rollout", "restart", "statefulset/postgres")
+    events = (
+        "get",
+        "events",
+        "--field-selector=reason=FailedDelete",
+        "--output=jsonpath={.items[-1:].message}",
+    )
+    command = f"kubectl -n {NAMESPACE} annotate pod postgres-2 kube-flask/{annotation.partition('=')[0]}-"
+    eventually(lambda: other(*events), lambda message: command in message, within=DEADLINES.service)
+    assert other(*uid) == held
+    other.kubectl(*command.split()[1:])
+    eventually(lambda: other(*uid), held.__ne__, within=DEADLINES.service)
 
 
 def deploy(other: OtherDeployment, *sets: str, applies: bool) -> str:

@@ -1,5 +1,6 @@
 """A small deployment beside the test platform, used with kubectl and `kube-flask status` as a user would."""
 
+import base64
 import json
 import os
 import subprocess
@@ -13,8 +14,12 @@ from chaos.deadlines import DEADLINES
 from cluster.images import builder
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
+from e2e.support.waiting import eventually
 
 SMALL = ("--preset=single-node", "--set=todo.enabled=false", "--set=backup.kind=none")
+GUARDS = "validatingwebhookconfigurations,validatingadmissionpolicies,validatingadmissionpolicybindings"
+"""The kinds of a deployment's cluster-scoped objects, for kubectl."""
+IN_FIRST_POD = ("exec", "postgres-0", "--container=postgres", "--")
 
 
 @dataclass(frozen=True)
@@ -76,6 +81,30 @@ class OtherDeployment:
         """Return the result of a query that selects one JSON value."""
         psql = "psql", "--no-align", "--tuples-only", "--dbname=postgres", f"--command={query}"
         return json.loads(self("exec", pod, "--container=postgres", "--", *psql))
+
+    def as_client(self, statement: str) -> str:
+        """Run a statement in the declared database `shop` as an application does, through the poolers."""
+        url = base64.b64decode(self("get", "secret/db-shop", "--output=jsonpath={.data.LIBPQ_URL}")).decode()
+        psql = (
+            "timeout",
+            f"{DEADLINES.service:.0f}",
+            "psql",
+            "--no-psqlrc",
+            "-qAt",
+            url,
+            f"--command={statement}",
+        )
+        return self(*IN_FIRST_POD, *psql).strip()
+
+    def report(self) -> Any:
+        """Return the output of `ha status --json`, whether or not the cluster is healthy."""
+        return json.loads(self(*IN_FIRST_POD, "sh", "-c", "ha status --json || true"))
+
+    def healthy_primary(self) -> str:
+        """Wait until `ha status` reports a healthy cluster, and return its primary."""
+        report = eventually(self.report, lambda seen: seen["healthy"], within=DEADLINES.healthy)
+        [name] = [node["name"] for node in report["nodes"] if node["role"] == "primary"]
+        return str(name)
 
     def _run(self, *command: str, cwd: Path) -> subprocess.CompletedProcess[str]:
         path = f"{self.settings.root / '.venv' / 'bin'}{os.pathsep}{os.environ['PATH']}"

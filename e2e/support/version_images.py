@@ -9,18 +9,29 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from synth.settings.versions import MAJORS
 
-__all__ = ["REPOSITORY", "load_version_images", "version_tag"]
+__all__ = ["REPOSITORY", "load_newest", "load_version_images", "version_tag"]
 
 REPOSITORY = "kube-flask/postgres"
 
 
 def version_tag(settings: Settings, shell: Shell, major: int) -> str:
     """Build the image of a major version with pgvector, unless it exists, and return its tag."""
-    source = sources.choose(settings)
-    wanted = replace(settings, packages=(f"postgresql-{major}-pgvector",), major=major)
+    return _build(replace(settings, packages=(f"postgresql-{major}-pgvector",), major=major), shell)
+
+
+def _build(wanted: Settings, shell: Shell) -> str:
+    source = sources.choose(wanted)
     tag = builder.tags(shell, wanted, source)["postgres"]
     builder.build(shell, wanted, source, {"postgres": f"{REPOSITORY}:{tag}"})
     return tag
+
+
+def load_newest(settings: Settings) -> tuple[str, str]:
+    """Load the image of the newest major version into the kind nodes, and return the settings that select it."""
+    shell = Shell(settings.logs / "newest-image.log")
+    tag = _build(replace(settings, major=max(MAJORS)), shell)
+    load_images.load(shell, settings, [f"{REPOSITORY}:{tag}"])
+    return f"postgres.version={max(MAJORS)}", f"images.tag.postgres={tag}"
 
 
 def load_version_images(settings: Settings, shell: Shell) -> list[str]:

@@ -1,0 +1,112 @@
+"""Without the admission policies, a wrong setting reaches the agents. They lose nothing, and heal once it is reverted.
+
+The tests share one installation.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+
+import pytest
+
+from chaos.deadlines import DEADLINES
+from cluster.images import builder
+from cluster.settings import Settings
+from e2e.clients.declared import namespace
+from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.other_deployment import GUARDS, OtherDeployment
+from e2e.support.version_images import load_newest
+from e2e.support.waiting import eventually
+from synth.settings.versions import DEFAULT
+
+pytestmark = pytest.mark.full
+
+NAMESPACE = "no-policies"
+PODS = ("postgres-0", "postgres-1", "postgres-2")
+
+
+@dataclass
+class Unguarded:
+    """The installation, its right settings, and the rows that it has acknowledged."""
+
+    other: OtherDeployment
+    right: tuple[str, ...]
+    rows: set[str] = field(default_factory=set)
+
+    def write(self) -> bool:
+        """Try to commit a row, and return whether that was acknowledged."""
+        with suppress(Refused):
+            self.rows.add(self.other.as_client("INSERT INTO orders DEFAULT VALUES RETURNING id"))
+            return True
+        return False
+
+    def await_problem(self, text: str) -> None:
+        eventually(
+            lambda: " ".join(self.other.report()["why"]), lambda why: text in why, within=DEADLINES.healthy
+        )
+
+    def data_files(self) -> list[str]:
+        """Return the inode of a file in each data directory, which a clone would change."""
+        stat = "stat", "--format=%i", "/var/lib/postgresql/pgdata/PG_VERSION"
+        return [self.other("exec", pod, "--container=postgres", "--", *stat) for pod in PODS]
+
+    @contextmanager
+    def wrong(self, *sets: str) -> Iterator[None]:
+        """Apply these settings during the block. Afterwards all data must be there, without a clone."""
+        before = self.data_files()
+        eventually(self.write, bool, within=DEADLINES.served)
+        self.other.apply(*self.right, *sets)
+        yield
+        self.other.apply(*self.right)
+        rolled_out = "rollout", "status", "statefulset/postgres", "--timeout=1s"
+        eventually(lambda: self.other(*rolled_out), bool, within=DEADLINES.healthy)
+        self.other.healthy_primary()
+        eventually(self.write, bool, within=DEADLINES.served)
+        assert self.rows <= set(self.other.as_client("SELECT id FROM orders").split())
+        assert self.data_files() == before
+
+
+@pytest.fixture(scope="module")
+def unguarded(
+    settings: Settings, kubectl: Kubectl, target: object, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Unguarded]:
+    other = OtherDeployment(settings, kubectl, tmp_path_factory.mktemp("manifests"), NAMESPACE)
+    right = ("cluster_scoped=false", "databases.shop=", *load_newest(settings))
+    with namespace(kubectl, NAMESPACE):
+        other.apply(*right)
+        other.healthy_primary()
+        assert not kubectl(
+            "get", GUARDS, f"--selector=app.kubernetes.io/instance={NAMESPACE}", "--output=name"
+        )
+        create = "CREATE TABLE IF NOT EXISTS orders (id serial)"
+        eventually(lambda: other.as_client(create), lambda _: True, within=DEADLINES.served)
+        yield Unguarded(other, right)
+        other("delete", "statefulset/postgres", "deployment/pgpool", "--wait=false")
+        other("delete", "pods", "--all", "--grace-period=1", "--wait=false")
+
+
+def test_an_image_of_a_lower_version_leaves_the_data_alone(unguarded: Unguarded, settings: Settings) -> None:
+    if settings.major != DEFAULT:
+        pytest.skip("needs the image of the oldest major version")
+    tag = builder.loaded_tags(settings)["postgres"]
+    with unguarded.wrong(f"postgres.version={DEFAULT}", f"images.tag.postgres={tag}"):
+        unguarded.await_problem("check the setting postgres.version")
+        unguarded.write()
+
+
+def test_an_instance_with_another_domain_loses_nothing(unguarded: Unguarded) -> None:
+    other, uid = unguarded.other, ("get", "pod", PODS[-1], "--output=jsonpath={.metadata.uid}")
+    before = other(*uid)
+    with unguarded.wrong("cluster_domain=corp.internal"):
+        eventually(lambda: other(*uid), before.__ne__, within=DEADLINES.healthy)
+        log = "logs", PODS[-1], "--container=postgres"
+        eventually(lambda: other(*log), lambda text: "decision start" in text, within=DEADLINES.healthy)
+        unguarded.write()
+
+
+def test_the_last_instance_of_a_shrunk_stateful_set_acknowledges_nothing(unguarded: Unguarded) -> None:
+    with unguarded.wrong("postgres.nodes=1"):
+        removed = "get", "pods", *PODS[1:], "--ignore-not-found", "--output=name"
+        eventually(lambda: unguarded.other(*removed), lambda left: not left, within=DEADLINES.healthy)
+        unguarded.await_problem("set postgres.nodes back to 3")
+        assert not unguarded.write()
