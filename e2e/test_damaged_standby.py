@@ -1,4 +1,4 @@
-"""A standby whose database files are destroyed is cloned again, and does not become primary before that."""
+"""An instance whose database files are destroyed is cloned again, and is not primary until then."""
 
 import pytest
 
@@ -37,6 +37,18 @@ def test_a_running_standby_is_cloned(target: KindTarget, kubectl: Kubectl, patte
     wait_healthy(target)
     assert CLONED in kubectl("logs", standby, "--container=postgres")
     assert (primary(target).name, primary(target).timeline) == (before.name, before.timeline)
+
+
+def test_a_damaged_primary_switches_over_and_is_cloned(target: KindTarget, kubectl: Kubectl) -> None:
+    old = primary(target)
+    psql(kubectl, old.name, "CHECKPOINT")
+    kubectl("exec", old.name, "--container=postgres", "--", "rm", "-r", f"{BASE}/4")
+    wait_new_primary(target, old, within=DEADLINES.cut_off)
+    eventually(
+        lambda: kubectl("exec", old.name, "--container=postgres", "--", "ls", f"{BASE}/4/PG_VERSION"),
+        bool,
+        within=DEADLINES.cut_off,
+    )
 
 
 def test_a_damaged_standby_votes_for_the_intact_one(target: KindTarget, kubectl: Kubectl) -> None:

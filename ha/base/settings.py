@@ -231,6 +231,11 @@ class Settings:
         """The voting instances, followed by the read replicas."""
         return (*self.members, *self.possible[MAX_VOTERS:][: self.readers])
 
+    @property
+    def namespace(self) -> str:
+        """The Kubernetes namespace, for the commands that messages name."""
+        return self.pools.partition(".")[2].partition(".")[0]
+
     def resized(self, members: int, readers: int | None = None) -> Settings:
         """Return these settings with another number of voting instances or read replicas."""
         readers = self.readers if readers is None else readers

@@ -71,6 +71,11 @@ CANDIDACY_S = 6.0
 """How long an election (2 to 4 s) and a promotion may take."""
 PROMOTING_S = 20.0
 """How long a winner's promotion may take under load. Other instances wait, as an election would depose the winner."""
+STAND_BACK_S = (4.0, 32.0)
+"""How long an instance whose promotion has failed starts no election: after one failure, and at most after several.
+
+The first is short, because no other instance may be able to win. An older agent waits PROMOTING_S for that promotion.
+"""
 BACK_OFF_S = (0.3, 1.0)
 """The range of the delay after a lost election, doubled by each further consecutive loss."""
 ELECTING_S = 2.0
@@ -96,6 +101,9 @@ That election may need the vote of an instance that is being cloned.
 UNLED_S = 10.0
 """A clone is abandoned after this long without a primary, which is longer than any poll takes. Usually the copy fails
 by itself when its primary does."""
+
+REWIND_GRACE_S = 20.0
+"""How long pg_rewind may go on once its result is no longer wanted. After an interruption, only a clone helps."""
 
 # Fencing.
 
@@ -174,7 +182,7 @@ LASTING_S = 5.0
 FULL_S = 1.0
 """How long a standby on a full volume may fail to stream before it releases the disk reserve."""
 DAMAGED_S = 3.0
-"""A standby is cloned when every login for this long has found its databases damaged."""
+"""A primary switches over, and a standby is cloned, when every login for this long has found its databases damaged."""
 INCONSISTENT_S = 5.0
 """How long a standby that has not reached consistency may receive no WAL before that WAL counts as missing.
 
@@ -195,7 +203,7 @@ one's damage, and each of the two statuses can be FRESH_S old."""
 VERIFY_EVERY_S = 10.0
 """How often an instance with corrupt pages asks others to verify their checksums."""
 REPAIR_AGAIN_S = 60.0
-"""The delay after a failed switchover because of corrupt pages."""
+"""The delay after a failed switchover because of corrupt pages, and after any because of damaged databases."""
 SITE_AGAIN_S = 5.0
 """The delay after a failed step of a switch between sites. Clients may be waiting for it."""
 RESTORE_AGAIN_S = 30.0

@@ -22,6 +22,7 @@ from ha.backup.report import line as backup_line
 from ha.backup.report import warnings as backup_warnings
 from ha.base.settings import MAX_VOTERS, NO_BACKUPS, Backup, Member, Settings
 from ha.commands.missing_objects import MissingObjects
+from ha.commands.unlock_advice import unlock_advice
 from ha.corruption.report import corruption_problems, corruption_warnings
 from ha.net.http import HttpStatusError, RequestError, RequestTimeout, call
 from ha.net.services import missing_services, running_pool_addresses
@@ -164,6 +165,8 @@ def _instance_problems(node: AgentStatus, primaries: Sequence[str]) -> list[str]
         return [f"instance {name} is unreachable: {node['error']}"]
     if node.get("damage"):
         return [f"instance {name} cannot open its databases: {node['damage']}"]
+    if node.get("promotion_error"):
+        return [f"instance {name} could not be promoted: {node['promotion_error']}"]
     because = f": {node['note']}" if node.get("note") else ""
     if role not in ("primary", "standby"):
         return [f"instance {name} is {role}{because}"]
@@ -271,6 +274,8 @@ def collect(settings: Settings) -> Report:
     pool_answers = answers[len(targets) :]
     pool_answers.sort(key=lambda pool: str(pool["name"]))
     why = tuple(find_problems(node_answers, pool_answers))
+    if why and _wanted_members(node_answers) > 1:
+        why += tuple(unlock_advice(settings, node_answers))
     services = missing_services([one for one, answer in by_instance.items() if "error" not in answer])
     return Report(tuple(node_answers), tuple(pool_answers), why, settings.backup, tuple(services))
 

@@ -13,6 +13,7 @@ from ha.commands.backup import describe_archive_end
 from ha.commands.confirm import why_not_confirmed
 from ha.commands.status import WIDTH, AgentStatus, collect
 from ha.commands.switchover import LIMIT_S
+from ha.commands.unlock_advice import read_records
 from ha.failover.unlock import decide_unlock
 from ha.net.http import RequestError, call
 from ha.postgres.monitoring.status import NodeStatus
@@ -21,18 +22,7 @@ from ha.quorum.recovery import Unlock
 from ha.quorum.sizes import newest
 from ha.quorum.vote_record import quorum_of
 
-__all__ = ["read_records", "render_records", "unlock"]
-
-
-def read_records(responses: Mapping[str, AgentStatus]) -> dict[str, NodeStatus | None]:
-    """Parse the instances' statuses. One that cannot be parsed becomes None, like that of an unreachable instance."""
-    statuses: dict[str, NodeStatus | None] = {}
-    for name, response in responses.items():
-        try:
-            statuses[name] = NodeStatus.from_json(response)
-        except ValueError:
-            statuses[name] = None
-    return statuses
+__all__ = ["render_records", "unlock"]
 
 
 def render_records(
@@ -84,7 +74,7 @@ def unlock(
     decided = decide_unlock(settings, quorum_of(settings), statuses, without)
     if isinstance(decided, str):
         return _refused(decided)
-    print("\n".join(risk_warnings(settings, decided)))
+    print("\n".join(risk_warnings(settings.resized(decided.members or len(settings.members)), decided)))
     if settings.backup.on:
         print(describe_archive_end(settings) or "The end of the WAL archive cannot be determined now.")
     if not yes and (why := why_not_confirmed(settings.me, prompt, ", or with --yes")):

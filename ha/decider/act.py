@@ -19,7 +19,7 @@ from ha.base.process import STABLE_S, restart_in_s
 from ha.base.settings import SettingsError
 from ha.decider import action as do
 from ha.decider.action import Action, Cause, Step, kind_of, operation_of
-from ha.decider.conditions import is_data_unusable, rereads_partial_record
+from ha.decider.conditions import has_more_wal, is_data_unusable, rereads_partial_record
 from ha.decider.requests import Reply, RestoreStep, Upgrade
 from ha.decider.snapshot import NEVER_TRIED, Attempt, Exits, Snapshot
 from ha.decider.state import State
@@ -68,12 +68,21 @@ class Executor:
         operation = operation_of(action)
         if operation is None:
             return self._attempt(action, now, reply)
-        if isinstance(action, Upgrade) and reply:
-            reply.set_result(DONE)
-            reply = None
+        replies_at_once = isinstance(action, Upgrade)
+        run = partial(self._run_operation, action, now, None if replies_at_once else reply)
         self.operation = operation
-        run = partial(self._run_operation, action, now, reply)
-        return threading.Thread(target=run, name=operation.value, daemon=True).start()
+        try:
+            threading.Thread(target=run, name=operation.value, daemon=True).start()
+        except RuntimeError as error:
+            # The container has reached its limit of processes.
+            self.operation = None
+            self._record(kind_of(action), succeeded=False)
+            if reply:
+                reply.set_result(Reply(False, str(error)))
+            raise
+        if reply and replies_at_once:
+            reply.set_result(DONE)
+        return None
 
     def _run_operation(self, action: Action, now: Snapshot, reply: Future[Reply] | None) -> None:
         ended: Future[Reply] = Future()
@@ -116,8 +125,8 @@ class Executor:
                 return self._switch_over(action, now)
             case do.Refuse(why):
                 return Reply(False, why)
-            case RestoreStep(run):
-                return Reply(False, refusal) if (refusal := run()) else DONE
+            case RestoreStep():
+                return Reply(False, refusal) if (refusal := self._restore(action)) else DONE
             case SiteAction() if self._site:
                 return Reply(False, refusal) if (refusal := self._site.run(action)) else DONE
             case Upgrade(upgrade):
@@ -136,6 +145,8 @@ class Executor:
                 actions.stop(why, immediate=True)
             case do.Follow():
                 self._follow(action, now)
+            case do.Fetch(source):
+                self._fetch(source, now)
             case do.Reclone(why, primary, is_repair):
                 if is_repair:
                     instance.repair_attempts.add(now.me.role, time.time())
@@ -176,6 +187,8 @@ class Executor:
                 actions.upstream.reconnect_with_current_role()
             case Step.RECEIVE_WAL:
                 actions.upstream.receive_during_replay()
+            case Step.DETACH:
+                actions.detach()
             case Step.RELEASE_RESERVE:
                 # The rest stays allocated, so that the agent can still record its votes.
                 instance.volume.reserve.spend()
@@ -231,6 +244,32 @@ class Executor:
         facts = instance.actions.facts() if now.is_standby else Facts(whole=False)
         instance.rejoin.follow(action.ordinal, now.everyone, facts, lacks_wal=action.lacks_wal)
 
+    def _fetch(self, name: str, now: Snapshot) -> None:
+        instance, source = self._instance, now.settings.member(name)
+        assert now.record
+        last = now.record.history[-1]
+
+        def is_same_history(timeline: int) -> bool:
+            # The LSN in a status is cached, so the source may have reached a newer timeline since.
+            return timeline == last.timeline and has_more_wal(
+                instance.peers.fetch_status(source, TIMEOUT_S), now.me
+            )
+
+        instance.actions.upstream.fetch_from(source, is_same_history)
+
+    def _restore(self, request: RestoreStep) -> str | None:
+        """Run one step of `ha restore`. Return an error message or None."""
+        restore = self._instance.in_place_restore
+        if request.step == "stop":
+            restore.stop()
+        elif request.target is None:
+            restore.release()
+        else:
+            # A plan from before the restore names a primary that no longer exists.
+            self._instance.rejoin.planned = None
+            return restore.begin(request.target)
+        return None
+
     def _resync(self, now: Snapshot) -> None:
         rejoin = self._instance.rejoin
         plan = rejoin.planned
@@ -270,7 +309,9 @@ class Executor:
             log.warning(
                 "decision unlock: an operator forces this instance's promotion with %d votes", action.forced
             )
-        result = instance.campaign.run(action.why, action.seen, action.handoff, action.forced, action.members)
+        result = instance.campaign.run(
+            action.why, action.seen, action.handoff, action.forced, action.members, action.without
+        )
         return _reply(result)
 
     def _is_outdated(self, rank: int, now: Snapshot) -> bool:

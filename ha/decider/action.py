@@ -19,6 +19,7 @@ __all__ = [
     "Cause",
     "Disown",
     "Elect",
+    "Fetch",
     "Follow",
     "Persist",
     "Reclone",
@@ -48,6 +49,7 @@ class Step(Enum):
     ADMIT_CLIENTS = "open pg_hba.conf for clients"
     RENEW_LOGIN = "reconnect the walreceiver with the current role"
     RECEIVE_WAL = "receive WAL in the agent, or switch back to the walreceiver"
+    DETACH = "stop fetching WAL from another standby"
     RELEASE_RESERVE = "release part of the space that is preallocated for a full volume"
     EXIT = "end the main loop"
 
@@ -59,6 +61,7 @@ class Cause(Enum):
     TERMINATION = "before shutdown"
     DISK_SPACE = "for lack of disk space"
     CORRUPTION = "because of corrupt pages"
+    DAMAGE = "because it cannot open its databases"
     SCALING = "for scaling"
 
 
@@ -118,6 +121,13 @@ class Follow:
 
 
 @dataclass(frozen=True)
+class Fetch:
+    """Copy WAL from this standby, which has more but cannot become primary."""
+
+    source: str
+
+
+@dataclass(frozen=True)
 class Reclone:
     """Stop a standby, and plan a clone from the primary that it follows. is_repair: count it as a repair attempt."""
 
@@ -146,6 +156,7 @@ class Elect:
     forced: int | None = None
     members: int | None = None
     rank: int | None = None
+    without: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -174,6 +185,7 @@ Action = (
     | Restart
     | StepDown
     | Follow
+    | Fetch
     | Reclone
     | Disown
     | Elect

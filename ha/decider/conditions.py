@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
 from ha.base import timeouts
 from ha.corruption.repair_decision import Reclone, RepairStep, decide_repair
@@ -25,12 +26,12 @@ from ha.failover.resizing import is_restart_due
 from ha.failover.start_decision import Resume, Start, StartStandby, decide_start
 from ha.postgres.limits.disk_space import should_defer_for_space
 from ha.postgres.monitoring.login_check import SLOW_LOGIN_S, why_replace
-from ha.postgres.monitoring.status import NodeStatus, is_confirmed, primary_of
+from ha.postgres.monitoring.status import NodeStatus, is_confirmed, primary_of, witnesses
 from ha.quorum.next_action import StepDown, rank
 from ha.quorum.record import GENESIS, Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, is_majority, largest, proposed, sizes_that_count
-from ha.quorum.timeline import position
-from ha.quorum.vote import Facts
+from ha.quorum.timeline import continues, position
+from ha.quorum.vote import Facts, Peer
 
 REREAD_BYTES = 1 << 20
 """A partial record up to this size does no harm: PostgreSQL rereads it in a few milliseconds, ten times a second."""
@@ -122,6 +123,22 @@ def is_data_unusable(now: Snapshot) -> bool:
     return exits.failed_starts >= MAX_FAILED_STARTS and not exits.was_recloned and not exits.was_disk_full
 
 
+@timed
+def peers_without_record(now: Snapshot) -> frozenset[str]:
+    """Return the other instances that answer without a vote record, if this one has none either."""
+    if now.record:
+        return frozenset()
+    return frozenset(name for name, one in now.everyone.items() if one and one.has_lost_record)
+
+
+def peers_for_rebuild(now: Snapshot) -> list[Peer]:
+    """Return all instances that answer. Mark those that had no record before the others' statuses were taken."""
+    # A cached status may have been taken a long poll before it arrived.
+    names = peers_without_record(now) if now.held_s(peers_without_record) > 2 * timeouts.FRESH_S else ()
+    lost = {now.settings.member(name).ordinal for name in names}
+    return [replace(peer, lost_earlier=peer.ordinal in lost) for peer in now.peers(now.everyone)]
+
+
 def why_not_join(now: Snapshot) -> str | None:
     """Return why an instance without a vote record must not clone the current primary."""
     members, me = now.evidence.primary_members, now.wanted.self_member
@@ -173,6 +190,23 @@ def has_space_to_promote(now: Snapshot) -> bool:
 def is_damaged(now: Snapshot) -> bool:
     """Return whether this standby cannot open its databases."""
     return now.is_standby and bool(now.me.damage)
+
+
+def has_more_wal(other: NodeStatus | None, me: NodeStatus) -> bool:
+    """Return whether another standby's WAL continues this one's (failover.md, rule 22)."""
+    if other is None or not (other.in_recovery and other.whole and other.settled):
+        return False
+    if not (isinstance(other.memory, Record) and isinstance(me.memory, Record)):
+        return False
+    return continues(me.memory.history, me.lsn, other.memory.history, other.lsn)
+
+
+def wal_source(now: Snapshot) -> str | None:
+    """Return the standby to fetch WAL from: it has more than this one, and cannot become primary."""
+    if now.me.why_unfit or primary_of(now.known) or now.other_election_s > 0 or not now.me.in_recovery:
+        return None
+    ahead = [one for one in now.voters.values() if one and one.why_unfit and has_more_wal(one, now.me)]
+    return max(ahead, key=lambda one: one.lsn).name if ahead else None
 
 
 @timed
@@ -302,7 +336,7 @@ def candidate_rank(now: Snapshot) -> int:
     """
     me = now.me
     assert now.record
-    rivals = {n: a for n, a in now.known.items() if a and not a.damage and (me.corrupt or not a.corrupt)}
+    rivals = {n: a for n, a in now.known.items() if a and not a.why_unfit and (me.corrupt or not a.corrupt)}
     standbys = {name: one for name, one in now.voters.items() if one and one.in_recovery}
     is_short = should_defer_for_space(me.disk_space, {name: one.disk_space for name, one in standbys.items()})
     intact = sum(not one.corrupt for one in standbys.values()) if me.corrupt else 0
@@ -325,6 +359,8 @@ def why_distrust_repmgrd(now: Snapshot) -> str | None:
         return "too few instances respond, or one of them sees a healthy primary"
     if is_volume_full(now):
         return "the volume of this instance is full"
+    if now.me.promotion_error or now.me.lacks_initial_data:
+        return f"this instance cannot become primary: {now.me.why_unfit}"
     if now.other_election_s > 0:
         return f"another election is running; this instance may start one in {now.other_election_s:.1f} s"
     return None
@@ -343,8 +379,22 @@ def lacks_standbys(now: Snapshot) -> bool:
 def is_cut_off(now: Snapshot) -> bool:
     """Return whether this primary is isolated. That is expected after `ha unlock`, until it has had standbys."""
     may_be_alone = now.record is not None and now.record.is_forced and now.acknowledged != now.me.leads
-    heard = sum(answer is not None for answer in now.voters.values())
+    heard = witnesses(now.record, now.voters) if now.record else 0
     return now.is_primary and is_isolated(now.quorum, now.me.confirming, heard) and not may_be_alone
+
+
+@timed
+def intact_successor(now: Snapshot) -> str | None:
+    """Return the standby to switch over to, if this primary cannot open its databases.
+
+    Enough others must be left to acknowledge commits while this instance is cloned.
+    """
+    if not (now.is_primary and now.me.damage):
+        return None
+    intact = [one for one in now.voters.values() if one and one.streaming and not one.why_unfit]
+    if len(intact) <= now.quorum.sync_standbys:
+        return None
+    return min(intact, key=lambda one: (bool(one.corrupt), one.name)).name
 
 
 @timed
@@ -357,6 +407,13 @@ def is_postmaster_paused(now: Snapshot) -> bool:
 def scaling_switchover(now: Snapshot) -> object:
     """Return the scaling plan if its next step is a switchover."""
     return now.scaling if now.scaling.successor and not now.operation else None
+
+
+def why_superseded(now: Snapshot) -> str | None:
+    """Return why a primary that is not announced yet must stop: the others have elected a newer one meanwhile."""
+    facts = Facts(primary=True, confirming=now.quorum.sync_standbys)
+    decided = next_step(now.quorum, now.me.memory, facts, now.peers(now.voters))
+    return decided.why if isinstance(decided, StepDown) else None
 
 
 def why_step_down(now: Snapshot) -> str | None:

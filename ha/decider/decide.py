@@ -17,6 +17,7 @@ from ha.decider.action import (
     Cause,
     Disown,
     Elect,
+    Fetch,
     Follow,
     Persist,
     Reclone,
@@ -36,7 +37,7 @@ from ha.decider.state import State
 from ha.failover import start_decision
 from ha.failover.election_timing import next_step
 from ha.failover.non_voting import why_foreign
-from ha.failover.unlock import decide_unlock
+from ha.failover.unlock import decide_unlock, with_names
 from ha.postgres.limits.disk_space import MB, standby_with_more_space
 from ha.postgres.monitoring.status import epochs_seen, is_confirmed, primary_of
 from ha.quorum import next_action as quorum
@@ -67,6 +68,10 @@ def answer_request(state: State, now: Snapshot) -> Action:
     match request := now.request:
         case RestoreStep() if now.site and not now.site.record.is_active:
             return Refuse("this site is not the active one")
+        case RestoreStep("begin") if now.operation:
+            return Refuse(f"this instance is still {state.value}")
+        case RestoreStep("stop") if state is State.UPGRADING:
+            return Refuse("this instance is upgrading; see `ha status`")
         case RestoreStep():
             return request
         case SwitchoverRequest() | Upgrade() | SiteAction() if now.operation:
@@ -94,13 +99,19 @@ def answer_request(state: State, now: Snapshot) -> Action:
 
 def _unlock(now: Snapshot, voters: tuple[int, ...], without: tuple[str, ...]) -> Action:
     """Promote without a quorum, if `voters` are still exactly the instances that can vote (failover.md, rule 16)."""
-    decided = decide_unlock(now.settings, now.quorum, {**now.known, now.me.name: now.me}, without)
+    decided = decide_unlock(now.settings, now.quorum, {**now.everyone, now.me.name: now.me}, without)
     if isinstance(decided, str):
         return Refuse(decided)
     if tuple(decided.voters) != voters:
         names = ", ".join(now.settings.member_at(ordinal).name for ordinal in decided.voters)
         return Refuse(f"the instances that can vote are now {names}; run the command again")
-    return Elect("forced by `ha unlock`", epochs_seen(now.known), forced=len(voters))
+    return Elect(
+        "forced by `ha unlock`",
+        epochs_seen(now.known),
+        forced=len(voters),
+        members=decided.members,
+        without=without,
+    )
 
 
 def exit_when_terminating(now: Snapshot) -> Action | None:
@@ -170,13 +181,15 @@ def replace_data(now: Snapshot) -> Action | None:
     if now.me.whole and now.record and not when.is_data_unusable(now):
         return None
     # A lost vote record is rebuilt from the records of all instances that respond, voting or not.
-    match next_step(now.quorum, now.me.memory, Facts(whole=False), now.peers(now.everyone)):
+    match next_step(now.quorum, now.me.memory, Facts(whole=False), when.peers_for_rebuild(now)):
         case quorum.Reclone(record, ordinal):
             return Follow(ordinal, record=record)
         case quorum.Follow(ordinal, epoch) if epoch != now.resync_blocked:
             return Follow(ordinal)
         case quorum.Release(closed) if now.record:
             return Persist(quorum.release(now.record, dict(closed)))
+        case quorum.Stay(why) if not now.record and primary_of(now.known):
+            return Wait(f"waiting: {with_names(now.settings, why)}")
     return None
 
 
@@ -248,10 +261,20 @@ def follow_or_elect(now: Snapshot) -> Action | None:
             return Follow(ordinal, lacks_wal=now.held_s(when.is_inconsistent) > timeouts.INCONSISTENT_S)
         case quorum.StartElection() if not when.has_space_to_promote(now):
             return Wait("this instance cannot be a candidate: its volume is too full for a promotion")
+        case quorum.StartElection() if now.me.promotion_error or now.me.lacks_initial_data:
+            return Wait(f"this instance leaves the election to the others: {now.me.why_unfit}")
         case quorum.StartElection(why):
             why = f"{now.observation.state.value}; {why}"
             return Elect(why, epochs_seen(now.known), rank=when.candidate_rank(now))
     return None
+
+
+def fetch_missing_wal(now: Snapshot) -> Action | None:
+    """Between elections, copy WAL from a standby that has more but cannot become primary (failover.md, rule 22)."""
+    source = when.wal_source(now)
+    if now.receives_in_agent:
+        return None if source else Step.DETACH
+    return Fetch(source) if source and now.me.settled else None
 
 
 def admit_readers(now: Snapshot) -> Action | None:
@@ -299,6 +322,12 @@ def close_election(now: Snapshot) -> Action | None:
 
 
 # On a primary.
+
+
+def stop_if_superseded(now: Snapshot) -> Action | None:
+    """Stop a PostgreSQL that is still starting as primary, or being promoted, once there is a newer primary."""
+    why = when.why_superseded(now)
+    return StepDown(why) if why else None
 
 
 def finish_promotion(now: Snapshot) -> Action | None:
@@ -351,6 +380,16 @@ def switch_over_for_space(now: Snapshot) -> Action | None:
     return None
 
 
+def switch_over_for_damage(now: Snapshot) -> Action | None:
+    """Switch over to an intact standby if this primary cannot open its databases. It is then recloned."""
+    if (
+        now.held_s(when.intact_successor) <= timeouts.DAMAGED_S
+        or now.ago_s(Cause.DAMAGE) < timeouts.REPAIR_AGAIN_S
+    ):
+        return None
+    return SwitchOver(Cause.DAMAGE, when.intact_successor(now), now.me.damage)
+
+
 def switch_over_for_repair(now: Snapshot) -> Action | None:
     """Switch over to a verified standby, so that this instance can be recloned."""
     step, last = when.repair_step(now), now.last(Cause.CORRUPTION)
@@ -385,7 +424,7 @@ STANDBY = (
 )
 RULES: Mapping[State, tuple[Rule, ...]] = {
     State.STOPPED: (*ALWAYS, report_exit, stay_down, replace_data, start_postgres),
-    State.DETACHED: (*STANDBY, wait_as_standby),
+    State.DETACHED: (*STANDBY, fetch_missing_wal, wait_as_standby),
     State.FOLLOWING: (
         *STANDBY,
         admit_readers,
@@ -395,7 +434,7 @@ RULES: Mapping[State, tuple[Rule, ...]] = {
         wait_as_standby,
     ),
     State.CANDIDATE: (*ALWAYS, close_election),
-    State.PROMOTING: (finish_promotion,),
+    State.PROMOTING: (stop_if_superseded, finish_promotion),
     State.PRIMARY: (
         *ALWAYS,
         step_down,
@@ -403,6 +442,7 @@ RULES: Mapping[State, tuple[Rule, ...]] = {
         request_verification,
         switch_over_to_terminate,
         switch_over_for_space,
+        switch_over_for_damage,
         switch_over_for_repair,
         switch_over_for_scaling,
     ),

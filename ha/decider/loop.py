@@ -42,6 +42,11 @@ class Decider:
         return self._executor.operation or current_state(self._instance)
 
     @property
+    def operation(self) -> State | None:
+        """The long operation that is running. Any thread may read it."""
+        return self._executor.operation
+
+    @property
     def is_finished(self) -> bool:
         """Whether a terminating agent may stop PostgreSQL and exit."""
         return self._executor.is_finished

@@ -6,8 +6,9 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
+from ha.backup.restore_from_backup import RecoveryTarget
 from ha.quorum.record import NEVER, Epoch
 from ha.site.decide import SiteAction
 
@@ -66,9 +67,10 @@ class Upgrade:
 
 @dataclass(frozen=True)
 class RestoreStep:
-    """One step of `ha restore`. `run` returns an error message or None."""
+    """One step of `ha restore`. `stop` also cancels a rewind or clone, and only `begin` has a target."""
 
-    run: Callable[[], str | None]
+    step: Literal["stop", "release", "begin"]
+    target: RecoveryTarget | None = None
 
 
 Request = SwitchoverRequest | TakeOver | PrimaryLost | Unlock | Upgrade | RestoreStep | SiteAction

@@ -9,10 +9,11 @@ import logging
 import threading
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 
 import psycopg2
+import psycopg2.extensions
 
 from ha.backup.restore_from_backup import Restoring
 from ha.base.poll_interval import Pace
@@ -21,6 +22,7 @@ from ha.base.settings import MAX_VOTERS, Settings
 from ha.base.timeouts import REFUSE_VOTES_S
 from ha.databases.platform_roles import ensure_roles
 from ha.failover.election_timing import is_settling
+from ha.failover.failed_promotions import FailedPromotions
 from ha.failover.peers import Watcher, wake_others
 from ha.failover.phases import Phases
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
@@ -54,6 +56,11 @@ __all__ = ["Actions"]
 log = logging.getLogger("ha.actions")
 REFUSED_S = 3.0
 """If PostgreSQL exits this soon after its start, it has rejected its settings or its data."""
+
+
+def _is_lasting(error: psycopg2.Error, session: psycopg2.extensions.connection) -> bool:
+    """Return whether a statement would fail again. A timeout shows only that the disk is slow."""
+    return not session.closed and not isinstance(error, psycopg2.extensions.QueryCanceledError)
 
 
 class Actions:
@@ -115,6 +122,7 @@ class Actions:
         self._as_primary = False
         self._resuming = False
         self._led_at = float("-inf")
+        self._failures = FailedPromotions()
 
     @property
     def primary(self) -> bool:
@@ -140,6 +148,11 @@ class Actions:
     def damage(self) -> str:
         """Why this instance cannot open its databases; empty if it can."""
         return self.login_check.damage or self.sampler.status.damage
+
+    @property
+    def promotion_error(self) -> str:
+        """Why the last promotion failed, for as long as this instance leaves the elections to the others."""
+        return self._failures.why(self._voter.record) if self._voter.leads is None else ""
 
     def last_facts(self) -> Facts:
         """Return the cached state, without a query. It suffices to decide on a vote, not to report a position."""
@@ -282,37 +295,49 @@ class Actions:
         is_open = opens_at_once(memory, self._voter.quorum, resuming=self._resuming) and not self.is_barred()
         self._as_primary = True
         self._resuming = False
-        try:
-            # Publish the epoch in PostgreSQL, where the agents of the pooler pods read it. From now on they may treat
-            # every older primary as outdated.
-            self.admission.publish(epoch, is_open=is_open)
-            # Slots can be created on a standby, so create them while repmgr is starting.
-            repmgr.promote(
-                self._settings, self._server, self._is_promoted, self.beat, lambda: self._prepare(epoch)
-            )
-        except CommandFailed:
-            self._as_primary = False
-            raise
-        self._phases.stamp("promoted")
-        self.sampler.renew()
-        self.finish_promotion()
+        with ExitStack() as stack:
+            try:
+                session = self._prepare(epoch, stack)
+                # Publish the epoch in PostgreSQL, where the agents of the pooler pods read it. From now on they may
+                # treat every older primary as outdated.
+                self.admission.publish(epoch, is_open=is_open)
+                repmgr.promote(self._settings, self._server, self._is_promoted, self.beat)
+            except (psycopg2.Error, CommandFailed, OSError) as error:
+                self._as_primary = False
+                if self._server.running:
+                    self._failures.add(epoch, error)
+                raise
+            self._phases.stamp("promoted")
+            self.sampler.renew()
+            self.finish_promotion(session)
 
     def _is_promoted(self) -> bool:
         """Return whether PostgreSQL accepts writes. The query uses a session that is already open."""
         status = self.sampler.query_status()
         return status is not None and status.role == "primary"
 
-    def _prepare(self, epoch: Epoch) -> None:
-        """Apply the old primary's ALTER SYSTEM settings and create slots. A failure is retried after the promotion."""
+    def _prepare(self, epoch: Epoch, stack: ExitStack) -> psycopg2.extensions.connection | None:
+        """Apply the old primary's ALTER SYSTEM settings and create the slots. Return the session, if there is one.
+
+        Raises psycopg2.Error if the slots cannot be created. A promotion would then give this instance the newest WAL,
+        so that no other could win, although no standby can stream from it.
+        """
+        session = None
         try:
-            with closing(self._server.connect("repmgr")) as session:
-                if self.altered.follow(read_table(session)):
-                    self._server.reload()
-                ensure_slots(session, self._voter.started_with, epoch)
+            session = stack.enter_context(closing(self._server.connect("repmgr")))
+            if self.altered.follow(read_table(session)):
+                self._server.reload()
         except psycopg2.Error as error:
-            log.warning(
-                "could not apply settings or create slots before the promotion: %s", str(error).strip()
-            )
+            # Some standbys refuse sessions until they are promoted.
+            log.warning("could not apply the settings before the promotion: %s", str(error).strip())
+        if session is None or session.closed:
+            return None
+        try:
+            ensure_slots(session, self._voter.started_with, epoch)
+        except psycopg2.Error as error:
+            if _is_lasting(error, session):
+                raise
+        return None if session.closed else session
 
     def _publish_settings(self) -> None:
         """Publish the latest ALTER SYSTEM settings, so that they apply on the next primary, too."""
@@ -321,19 +346,18 @@ class Actions:
         except psycopg2.Error as error:
             log.warning("could not publish the latest ALTER SYSTEM settings: %s", str(error).strip())
 
-    def finish_promotion(self) -> None:
-        """After the promotion, write the epoch's row to `kube_flask.epochs`, and only then announce the new primary.
+    def finish_promotion(self, prepared: psycopg2.extensions.connection | None = None) -> None:
+        """Create the slots, write the epoch's row, and only then announce the new primary. Raises psycopg2.Error.
 
-        Raises psycopg2.Error.
+        prepared: a session that saves a login.
         """
         memory = self._voter.record
         assert isinstance(memory, Record)
         epoch = memory.leading
         if epoch == GENESIS.leading:
             ensure_roles(self._server, self._settings)
-        with closing(self._server.connect("repmgr")) as session:
-            ensure_slots(session, self._voter.started_with, epoch)
-            write_epoch(session, self._settings, epoch)
+        with closing(prepared or self._server.connect("repmgr")) as session:
+            self._record_epoch(session, epoch)
         now = self.sampler.query_status()
         if now is None or now.role != "primary":
             raise RuntimeError("PostgreSQL is not primary yet")
@@ -343,6 +367,21 @@ class Actions:
         self.admission.publish(epoch)
         wake_others(self._voter.started_with)
         log.info("decision lead %s on timeline %d", epoch, now.timeline)
+
+    def _record_epoch(self, session: psycopg2.extensions.connection, epoch: Epoch) -> None:
+        try:
+            ensure_slots(session, self._voter.started_with, epoch)
+        except psycopg2.Error as error:
+            if _is_lasting(error, session):
+                self._failures.add(epoch, error)
+            raise
+        try:
+            write_epoch(session, self._settings, epoch)
+        except psycopg2.Error as error:
+            if session.closed:
+                raise
+            # Only SQL clients read the row, and a table that is missing or locked here is so on every instance.
+            log.warning("kube_flask.epochs lacks epoch %s: %s", epoch, str(error).strip())
 
     def status(self) -> NodeStatus:
         """Return the most recently polled status of PostgreSQL."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
@@ -78,16 +78,17 @@ class Campaign:
         handoff: Epoch | None = None,
         forced: int | None = None,
         members: int | None = None,
+        without: Collection[str] = (),
     ) -> ElectionResult:
         """Run an election, and promote if it is won. Raises CommandFailed and psycopg2.Error from the promotion.
 
         seen: epochs that the new one must exceed. handoff: the epoch of the primary that requests a switchover. forced:
         the number of votes that suffices for `ha unlock`. members: the new number of voting instances, if the
-        switchover changes it.
+        election changes it. without: the instances whose WAL the operator gives up; their votes are not requested.
         """
         if forced is None and is_disqualified(damage := self._actions.damage, self._peers.voter_statuses()):
             return ElectionResult(None, f"this instance cannot open its databases: {damage}")
-        outcome = self._win(why, seen, handoff, forced, members)
+        outcome = self._win(why, seen, handoff, forced, members, without)
         return outcome if outcome.epoch is None else self.lead(outcome.epoch, forced=forced is not None)
 
     def lead(self, epoch: Epoch, *, forced: bool = False) -> ElectionResult:
@@ -121,9 +122,12 @@ class Campaign:
         handoff: Epoch | None,
         forced: int | None,
         members: int | None,
+        without: Collection[str],
     ) -> ElectionResult:
         began, last = time.monotonic(), None
-        sizes: Sizes = ()
+        # `ha unlock` can promote the standby of a single instance, which votes under no size that it has on record.
+        record = self._voter.record
+        sizes: Sizes = ((members, record.floor),) if members and forced and isinstance(record, Record) else ()
         while True:
             with self._voter.locked():
                 if last is not None and (promised := promised_since(self._voter.record, last)):
@@ -146,7 +150,8 @@ class Campaign:
             last = epoch = bound.record.promise
             log.info("decision stand with %s: %s", epoch, why)
             pending = VoteRequests(Request(epoch, handoff, bound.record.sizes), forced)
-            step, verdict = self._collect_votes(pending, self._voters(bound.record), began)
+            voters = tuple(peer for peer in self._voters(bound.record) if peer.name not in without)
+            step, verdict = self._collect_votes(pending, voters, began)
             if step is Next.LEAD:
                 self._phases.stamp("won")
                 log.info("won %s in %.2f s: %s", epoch, time.monotonic() - began, verdict.why)
@@ -212,9 +217,15 @@ class Campaign:
             facts = self._actions.facts()
             if facts.receiving:
                 self._actions.detach()
-            return count(
-                self._voter.quorum, self._voter.voting_record, facts, pending.answers, pending.forced
-            )
+            answers = {ordinal: self._as_counted(ordinal, one) for ordinal, one in pending.answers.items()}
+            return count(self._voter.quorum, self._voter.voting_record, facts, answers, pending.forced)
+
+    def _as_counted(self, ordinal: int, given: Answer) -> Answer:
+        """Expect no vote soon from a stopped PostgreSQL. A candidate that is behind then makes way at once."""
+        if not isinstance(given, Silent):
+            return given
+        status = self._peers.all_statuses().get(self._settings.member_at(ordinal).name)
+        return replace(given, heard=False) if status and status.role == "stopped" else given
 
     def _close(self) -> None:
         with self._voter.locked():

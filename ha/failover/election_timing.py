@@ -204,7 +204,7 @@ def is_upgrade_under_way(peers: Mapping[str, NodeStatus | None]) -> bool:
 
 def is_being_promoted(peer: NodeStatus | None) -> bool:
     """Return whether a peer is about to become primary: it has won, is running, and has voted for nothing newer."""
-    if peer is None or not isinstance(peer.memory, Record):
+    if peer is None or not isinstance(peer.memory, Record) or peer.promotion_error:
         return False
     runs = peer.role in ("standby", "primary")
     return runs and peer.leads is None and peer.memory.promise == peer.memory.leading != NEVER
@@ -214,7 +214,7 @@ def open_candidacies(memory: Memory, peers: Mapping[str, NodeStatus | None]) -> 
     """Return the epochs in which another instance may become primary any moment.
 
     These are the open epochs that this instance has voted for, the peers' running elections, and the elections that
-    peers have won.
+    peers have won. An epoch whose promotion has failed is not among them.
     """
     if not isinstance(memory, Record):
         return frozenset()
@@ -222,7 +222,8 @@ def open_candidacies(memory: Memory, peers: Mapping[str, NodeStatus | None]) -> 
     asking = {record.asking for _, record in records if record.asking is not None}
     won = {record.leading for peer, record in records if is_being_promoted(peer)}
     newer = {epoch for epoch in won if epoch > memory.floor}
-    return frozenset((memory.holds | asking | newer) - {memory.asking or NEVER})
+    failed = {record.leading for peer, record in records if peer.promotion_error}
+    return frozenset((memory.holds | asking | newer) - failed - {memory.asking or NEVER})
 
 
 class ElectionBackOff:
@@ -287,7 +288,7 @@ def is_election_under_way(answers: Iterable[NodeStatus | None], epoch: Epoch) ->
     return any(
         max(answer.memory.asking or NEVER, answer.memory.leading or NEVER) > epoch
         for answer in answers
-        if answer is not None and isinstance(answer.memory, Record)
+        if answer is not None and isinstance(answer.memory, Record) and not answer.promotion_error
     )
 
 

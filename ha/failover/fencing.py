@@ -21,8 +21,8 @@ log = logging.getLogger("ha.node")
 def is_isolated(quorum: Quorum, confirming: int, heard: int) -> bool:
     """Return whether the others may have elected a new primary: too few standbys acknowledge, and no majority responds.
 
-    heard: how many other voting instances' agents have responded recently. The agents of standbys that are only
-    restarting still respond.
+    heard: how many other voting instances' agents have responded recently, with a vote record. The agents of standbys
+    that are only restarting still respond.
     """
     return confirming < quorum.sync_standbys and heard + 1 < quorum.members // 2 + 1
 

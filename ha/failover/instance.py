@@ -129,7 +129,7 @@ class Instance:
         self.once = LogOnce()
         self.rejoin = Rejoin(settings, self.voter, self.actions, self.volume, self.once)
         self.resync = Resync(
-            settings, self.voter, self.actions, self.volume, self.peers, self.ending, self.checksum_scan
+            settings, self.voter, self.actions, self.volume, self.peers, self._why_cancel, self.checksum_scan
         )
 
     def wanted(self) -> Settings:
@@ -176,6 +176,7 @@ class Instance:
             started_with=len(voter.started_with.members),
             resizing_to=self.scaling.announced,
             damage=self.actions.damage,
+            promotion_error=self.actions.promotion_error,
             login_s=round(self.actions.login_check.login_s, 3),
             corrupt=self.checksum_scan.corrupt,
             suspect=self.checksum_scan.suspect,
@@ -187,6 +188,12 @@ class Instance:
             site=self.site_status(),
             installation=self.installation.status(),
         )
+
+    def _why_cancel(self) -> str | None:
+        """Return why a rewind or clone must end, whatever the state of the cluster."""
+        if self.ending.is_set():
+            return "the pod is terminating"
+        return "the cluster is being restored" if self.in_place_restore.holds else None
 
     def _answers_queries(self) -> bool:
         """Return whether PostgreSQL runs and has answered the last status query."""

@@ -1,14 +1,13 @@
 """Run the rewind, upgrade or clone that a rejoining instance has planned.
 
 See failover.md, rules 11 and 12. A clone may take hours, and an election may need this instance's vote meanwhile. So
-the clone runs without the vote lock. If the primary fails while the old data is still here, the clone is abandoned and
-the instance votes with its old data.
+neither a clone nor a rewind holds the vote lock. If the primary fails while the old data is still intact, either is
+abandoned and the instance votes with its old data.
 """
 
 from __future__ import annotations
 
 import logging
-import threading
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -16,7 +15,7 @@ from functools import partial
 
 from ha.base.process import CommandFailed, beating
 from ha.base.settings import Settings
-from ha.base.timeouts import ALONE_S, UNLED_S
+from ha.base.timeouts import ALONE_S, REWIND_GRACE_S, UNLED_S
 from ha.corruption.repair_sources import Clone, is_out_of_space
 from ha.corruption.scan import ChecksumScan
 from ha.corruption.verify_copy import has_checksums
@@ -33,7 +32,7 @@ from ha.postgres.cloning.clone import (
     need,
     place,
 )
-from ha.postgres.cloning.rewind import rewind
+from ha.postgres.cloning.rewind import checkpoint_source, rewind
 from ha.postgres.data_directory import Volume
 from ha.postgres.data_removal import NoKnownCopy, OnInstance, set_aside_data
 from ha.postgres.limits.disk_space import MB
@@ -92,7 +91,7 @@ class Resync:
         actions: Actions,
         volume: Volume,
         peers: Peers,
-        ending: threading.Event,
+        why_cancel: Callable[[], str | None],
         scan: ChecksumScan,
     ) -> None:
         self._settings = settings
@@ -100,7 +99,7 @@ class Resync:
         self._actions = actions
         self._volume = volume
         self._peers = peers
-        self._ending = ending
+        self._why_cancel = why_cancel
         self._scan = scan
         self.use_site_copy: Callable[[], bool] = lambda: False
         """Puts a standby site's copy in the place of a finished clone, and returns whether there was a suitable one."""
@@ -117,15 +116,11 @@ class Resync:
         count as a failure.
         """
         self._actions.sampler.idle("starting", f"{plan.way.name.lower()} from {plan.primary}")
-        if plan.way is RejoinMethod.REWIND and self._rewind(plan):
+        why_stop = partial(self._why_abandon, plan, ConditionTimer(), ConditionTimer())
+        if plan.way is RejoinMethod.REWIND and self._rewind(plan, why_stop):
             return
         if plan.way is RejoinMethod.LINK and self._link(plan):
             return
-        unled, alone = ConditionTimer(), ConditionTimer()
-
-        def why_stop() -> str | None:
-            return self._why_abandon(plan, unled, alone)
-
         if not self.use_site_copy():
             self._copy(plan, why_stop)
         if not plan.no_copy:
@@ -164,28 +159,34 @@ class Resync:
     def _request_scan(self, name: str) -> None:
         self._peers.post(self._settings.member(name), "verify", {}, TIMEOUT_S)
 
-    def _rewind(self, plan: Plan) -> bool:
-        """Run pg_rewind, and return whether it succeeded.
-
-        This holds the vote lock, because half-rewound data belongs to neither history and must not vote.
-        """
+    def _rewind(self, plan: Plan, why_stop: Callable[[], str | None]) -> bool:
+        """Run pg_rewind, and return whether it succeeded."""
+        source, stopping = self._settings.member(plan.primary), ConditionTimer()
+        checkpoint_source(self._settings, source, self._actions.beat, why_stop)
         with self._voter.locked():
-            if why := why_not_follow(self._voter.record, plan.epoch):
+            memory = self._voter.record
+            if why := why_not_follow(memory, plan.epoch):
                 raise Abandoned(why)
-            source, memory = self._settings.member(plan.primary), self._voter.record
-            assert isinstance(memory, Record)
-            began = time.time()
-            try:
-                fork = fork_point(memory.history, plan.history)
-                rewind(self._settings, self._volume, source, self._actions.beat, fork)
-            except CommandFailed as error:
-                log.warning("pg_rewind failed, cloning instead: %s", error)
-                self._actions.sampler.idle("starting", f"clone from {plan.primary}")
-                return False
+            # Half-rewound data belongs to neither history. With this mark it casts no vote, so the record stays.
+            self._volume.note(rewinding=True)
+        assert isinstance(memory, Record)
+
+        def why_interrupt() -> str | None:
+            why = why_stop()
+            return why if stopping.update(why is not None) >= REWIND_GRACE_S else None
+
+        began, fork = time.time(), fork_point(memory.history, plan.history)
+        try:
+            rewind(self._settings, self._volume, source, self._actions.beat, fork, why_interrupt)
+        except CommandFailed as error:
+            log.warning("pg_rewind failed, cloning instead: %s", error)
+            self._actions.sampler.idle("starting", f"clone from {plan.primary}")
+            return False
+        with self._voter.locked():
             self._record(plan)
             # pg_rewind verifies no page that it copies. They replace only diverged pages, which could not be kept.
             self._scan.verify_files_written_since(began)
-            return True
+        return True
 
     def _link(self, plan: Plan) -> bool:
         """Upgrade the data to the primary's major version with hard links, and return whether that was possible."""
@@ -287,8 +288,8 @@ class Resync:
         return False
 
     def _why_abandon(self, plan: Plan, unled: ConditionTimer, alone: ConditionTimer) -> str | None:
-        if self._ending.is_set():
-            return "the pod is terminating"
+        if why := self._why_cancel():
+            return why
         answers = self._peers.voter_statuses()
         primary = answers.get(plan.primary)
         leads = primary is not None and primary.leads == plan.epoch

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from ha.base.timeouts import ELECTION_GRACE_S
 from ha.postgres.data_directory import LocalData
-from ha.postgres.monitoring.status import NodeStatus, is_confirmed
+from ha.postgres.monitoring.status import NodeStatus, is_confirmed, witnesses
 from ha.quorum.record import NEVER, Lost, Memory, Quorum, Record
 from ha.quorum.recovery import restart
 
@@ -86,7 +86,7 @@ def decide_start(
         return StartStandby(record)
     if any(_knows_newer(answer, record) for answer in answers):
         return StartStandby(record)
-    if len(answers) + 1 < quorum.members // 2 + 1:
+    if witnesses(record, peers) + 1 < quorum.members // 2 + 1:
         # This instance is cut off. As a standby it can vote when the network returns, and needs an election to be
         # primary.
         return StartStandby(record)

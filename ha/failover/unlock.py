@@ -10,7 +10,7 @@ from ha.postgres.monitoring.status import NodeStatus, as_peer
 from ha.quorum.record import Quorum
 from ha.quorum.recovery import Unlock, may_unlock
 
-__all__ = ["decide_unlock"]
+__all__ = ["decide_unlock", "with_names"]
 
 
 def decide_unlock(
@@ -34,7 +34,9 @@ def decide_unlock(
     others = [peer for peer in peers if peer.ordinal != quorum.ordinal]
     given_up = frozenset(settings.member(name).ordinal for name in without)
     decided = may_unlock(quorum, as_peer(mine, quorum.ordinal), others, given_up)
-    if isinstance(decided, Unlock):
-        return decided
-    # The messages from ha.quorum name instances by ordinal. Show the operator pod names instead.
-    return re.sub(r"ordinal (\d+)", lambda match: settings.member_at(int(match[1])).name, decided)
+    return decided if isinstance(decided, Unlock) else with_names(settings, decided)
+
+
+def with_names(settings: Settings, message: str) -> str:
+    """Return a message of ha.quorum, which names instances by ordinal, with the names of their pods."""
+    return re.sub(r"ordinal (\d+)", lambda match: settings.member_at(int(match[1])).name, message)

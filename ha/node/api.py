@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields
-from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -302,20 +301,24 @@ class Endpoints:
     def restore(self, body: Any) -> Answer:
         """Run one step of `ha restore` on this instance."""
         order = body if isinstance(body, dict) else {}
-        restore = self._instance.in_place_restore
-        run: Callable[[], str | None]
+        deadline = time.monotonic() + COMMAND_S
         match order.get("step"):
             case "stop" if self._instance.settings.backup.on:
-                run = restore.stop
+                request = RestoreStep("stop")
             case "release":
-                run = restore.release
+                request = RestoreStep("release")
             case "begin" if "lineage" in order and "at" in order:
-                run = partial(restore.begin, RecoveryTarget(str(order["lineage"]), str(order["at"])))
+                request = RestoreStep("begin", RecoveryTarget(str(order["lineage"]), str(order["at"])))
             case "done":
                 return self._delete_old_data()
             case _:
                 return Answer(400, "unknown step, or backups are disabled (`backup: {kind: none}`)")
-        reply = self._ask(RestoreStep(run), COMMAND_S)
+        reply = self._ask(request, COMMAND_S)
+        # The command aborts without a change if a long operation does not end. After the next step it no longer could.
+        while reply.succeeded and request.step == "stop" and (state := self._decider.operation):
+            if time.monotonic() > deadline:
+                return Answer(409, f"this instance is still {state.value}")
+            time.sleep(POLL_S)
         return Answer(200, "done") if reply.succeeded else Answer(409, reply.why)
 
     def _delete_old_data(self) -> Answer:

@@ -101,8 +101,7 @@ class BackgroundTasks:
             down_s=down_s,
             removed=self._unreachable.removed,
         )
-        namespace = settings.pools.partition(".")[2].partition(".")[0]
-        return list(find_blocks(settings.me, namespace, marks))
+        return list(find_blocks(settings.me, settings.namespace, marks))
 
     def _failure_detection(self) -> list[TaskThread]:
         instance, owned, started = self._instance, self._owns_volume, self._started
@@ -323,6 +322,10 @@ class BackgroundTasks:
         return instance.of_voters(instance.peers.voter_statuses()) if instance.voter.is_member else {}
 
     def _watched_pid(self) -> int:
-        """Return the pid of the postmaster that the watchdog must stop if this agent hangs; NO_PID on a standby."""
+        """Return the pid of the postmaster that the watchdog must stop if this agent hangs, or NO_PID.
+
+        Only a primary that other instances can replace must be stopped.
+        """
         instance = self._instance
-        return next(iter(instance.server.pids), NO_PID) if instance.actions.primary else NO_PID
+        is_replaceable = instance.actions.primary and instance.voter.quorum.members > 1
+        return next(iter(instance.server.pids), NO_PID) if is_replaceable else NO_PID

@@ -7,7 +7,7 @@ from ha.base.settings import Member, Settings
 from ha.net import tls
 from ha.quorum.record import Epoch
 
-__all__ = ["conninfo", "slot_name", "upstream_settings"]
+__all__ = ["conninfo", "fetch_settings", "slot_name", "upstream_settings"]
 
 
 def conninfo(settings: Settings, member: Member, **extra: str) -> str:
@@ -40,6 +40,14 @@ def upstream_settings(settings: Settings, primary: Member, epoch: Epoch) -> dict
         "primary_conninfo": conninfo(settings, primary, dbname="repmgr", application_name=settings.me),
         "primary_slot_name": slot_name(settings.self_member, epoch),
     }
+
+
+def fetch_settings(settings: Settings, standby: Member) -> dict[str, str]:
+    """Return primary_conninfo for copying WAL from another standby.
+
+    Under this name the connection acknowledges no commit, even if that standby is promoted meanwhile.
+    """
+    return {"primary_conninfo": conninfo(settings, standby, application_name=f"fetch-{settings.me}")}
 
 
 def slot_name(member: Member, epoch: Epoch) -> str:

@@ -26,7 +26,7 @@ from ha.base import twin_logins
 from ha.base.process import all_pids, process, send
 from ha.base.settings import Member, Settings
 from ha.postgres.config.files import Admission
-from ha.postgres.conninfo import conninfo, slot_name, upstream_settings
+from ha.postgres.conninfo import conninfo, fetch_settings, slot_name, upstream_settings
 from ha.postgres.data_directory import OWN_SLOT, Volume
 from ha.postgres.monitoring.health import Sampler
 from ha.postgres.monitoring.status import CLOSED, NodeStatus
@@ -152,15 +152,36 @@ class Upstream:
         if status is None or (end := self.backlog.read_end(status)) is None:
             return
         log.info("the agent receives from %s while %d bytes are replayed", primary.name, end[1] - status.lsn)
-        standby = LocalStandby(
+        standby = self._local_standby(status, *end)
+        self._receiver = BacklogReceiver(standby, lambda: upstream_settings(self._settings, primary, epoch))
+        self._receiver.start()
+
+    def fetch_from(self, source: Member, is_same_history: Callable[[int], bool]) -> None:
+        """Copy WAL from another standby until the next `detach` (failover.md, rule 22).
+
+        Does nothing unless this standby has no upstream and has replayed all its WAL. BacklogReceiver explains
+        `is_same_history`.
+        """
+        if self.receiving or (status := self.query_status()) is None or not status.settled:
+            return
+        log.info("decision fetch: %s has more WAL, but cannot become primary", source.name)
+        self.backlog.forget()
+        standby = self._local_standby(status, status.timeline, status.lsn)
+        self._receiver = BacklogReceiver(
+            standby, lambda: fetch_settings(self._settings, source), is_same_history
+        )
+        self._in_agent = True
+        self._receiver.start()
+
+    def _local_standby(self, status: NodeStatus, timeline: int, end: int) -> LocalStandby:
+        return LocalStandby(
             self._volume.pgdata / "pg_wal",
             status.system_id,
-            *end,
+            timeline,
+            end,
             replayed=lambda: self._sampler.status.lsn,
             await_recycling=lambda: self._server.query(AWAIT_RECYCLING),
         )
-        self._receiver = BacklogReceiver(standby, lambda: upstream_settings(self._settings, primary, epoch))
-        self._receiver.start()
 
     def stop_in_agent(self, within_s: float = DETACH_S) -> bool:
         """Stop receiving in the agent, and return whether that is certain. A hung disk can delay it."""
@@ -417,16 +438,16 @@ def ensure_slot(connection: psycopg2.extensions.connection, slot: str) -> None:
 
 
 def ensure_slots(connection: psycopg2.extensions.connection, settings: Settings, epoch: Epoch) -> None:
-    """Create this epoch's slot for every peer, and drop the agents' other slots. Users' slots stay."""
+    """Drop the agents' other slots, and create this epoch's slot for every peer. Users' slots stay."""
     wanted = [slot_name(peer, epoch) for peer in settings.peers]
-    for slot in wanted:
-        ensure_slot(connection, slot)
     with connection.cursor() as cursor:
         cursor.execute(
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots"
             " WHERE NOT active AND slot_type = 'physical' AND slot_name ~ %s AND slot_name <> ALL(%s)",
             (f"^{OWN_SLOT}$", wanted),
         )
+    for slot in wanted:
+        ensure_slot(connection, slot)
 
 
 def drop_slots(connection: psycopg2.extensions.connection, slots: list[str]) -> bool:

@@ -56,18 +56,12 @@ def _repmgr(settings: Settings, *words: str, config: str = "repmgr.conf", **env:
 
 
 def promote(
-    settings: Settings,
-    server: Server,
-    is_primary: Callable[[], bool],
-    beat: Callable[[], None],
-    meanwhile: Callable[[], None] = lambda: None,
+    settings: Settings, server: Server, is_primary: Callable[[], bool], beat: Callable[[], None]
 ) -> None:
     """Promote this standby, and return as soon as it accepts writes. repmgr may still be updating its metadata.
 
     repmgr fails if this server does not know its password yet, or if repmgr.nodes has no row for this instance. Then
-    `pg_ctl promote` is used, and `register` updates the metadata later.
-
-    meanwhile: called once, while repmgr starts. Raises CommandFailed, and whatever `meanwhile` raises.
+    `pg_ctl promote` is used, and `register` updates the metadata later. Raises CommandFailed.
     """
     failed: list[CommandFailed] = []
 
@@ -81,7 +75,6 @@ def promote(
 
     promoting = threading.Thread(target=command, name="promote", daemon=True)
     promoting.start()
-    meanwhile()
     while promoting.is_alive() and not is_primary():
         beat()
         time.sleep(POLL_S)
@@ -94,16 +87,16 @@ def _promote_with_pg_ctl(
     settings: Settings, server: Server, is_primary: Callable[[], bool], beat: Callable[[], None]
 ) -> None:
     """Promote with pg_ctl, which needs no login, and wait until PostgreSQL accepts writes. Raises CommandFailed."""
-    reason = "PostgreSQL takes no writes yet"
+    reason, within_s = "PostgreSQL takes no writes yet", PROMOTED_S
     try:
         run(
             ["pg_ctl", "promote", "--no-wait", "-D", str(settings.volume / "pgdata")],
             timeout_s=COMMAND_LIMIT_S,
         )
     except CommandFailed as error:
-        # Keep waiting: pg_ctl also fails if repmgr did trigger the promotion.
-        reason = str(error)
-    deadline = time.monotonic() + PROMOTED_S
+        # Wait a little: pg_ctl also fails if repmgr did trigger the promotion, and only its last fsync is left.
+        reason, within_s = str(error), COMMAND_LIMIT_S
+    deadline = time.monotonic() + within_s
     while not is_primary():
         if time.monotonic() > deadline or not server.running:
             raise CommandFailed(["pg_ctl", "promote"], None, reason)

@@ -48,6 +48,7 @@ The function that implements each rule:
   7 candidacy.count                         14 next_action.may_take_over
   8 candidacy.lead                          15 next_action.next_action
   17 to 20 sizes, and all of the above      16 recovery.may_unlock
+  22 timeline.continues                     23 timeline.lacks_initial_data
 
 Two details of rules 3 and 11 are essential: the model checker (ha.quorum.model) loses a write without either.
 

@@ -162,7 +162,8 @@ def _reclone(quorum: Quorum, record: Lost, peers: Sequence[Peer], leader: Peer |
     if leader is None:
         return Stay(f"{record.why}; no primary to clone from yet")
     lsns = {peer.ordinal: peer.lsn for peer in peers if peer.whole}
-    updated = rebuilt_record(quorum, {peer.ordinal: peer.memory for peer in peers}, lsns)
+    lost = {peer.ordinal for peer in peers if peer.lost_earlier}
+    updated = rebuilt_record(quorum, {peer.ordinal: peer.memory for peer in peers}, lsns, lost)
     if isinstance(updated, str):
         return Stay(updated)
     why = why_not_follow(updated, _primary_epoch(leader)) or _why_not_yet(quorum, leader)

@@ -15,6 +15,7 @@ __all__ = [
     "GENESIS",
     "NEVER",
     "STRIDE",
+    "UNREAD",
     "Epoch",
     "Lost",
     "Memory",
@@ -232,6 +233,8 @@ class Lost:
 
 
 Memory = Record | Lost
+UNREAD = Lost("the agent has not read the vote record yet")
+"""What an agent reports while it waits for its volume. Other agents compare this text."""
 
 
 def memory_to_json(record: Memory) -> dict[str, Any]:

@@ -6,14 +6,25 @@ the number of voting instances, counts if an election needs a quorum of that siz
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes
-from ha.quorum.sizes import is_majority, largest, largest_known, merged, proposed, sizes_of, sizes_that_count
+from ha.quorum.sizes import (
+    MIN_CLUSTER_SIZE,
+    is_majority,
+    largest,
+    largest_known,
+    merged,
+    proposed,
+    sizes_of,
+    sizes_that_count,
+)
 from ha.quorum.vote import Act, Bound, Peer
 
-__all__ = ["Unlock", "all_back", "may_unlock", "rebuilt_record", "restart", "without_promises"]
+__all__ = ["WILL_ELECT", "Unlock", "all_back", "may_unlock", "rebuilt_record", "restart", "without_promises"]
+
+WILL_ELECT = "they will elect a primary by themselves, without data loss; see `ha status`"
 
 
 def restart(record: Memory) -> Bound | Lost:
@@ -37,14 +48,19 @@ def without_promises(record: Record) -> Record:
 
 
 def rebuilt_record(
-    quorum: Quorum, peers: Mapping[int, Memory], lsns: Mapping[int, int] | None = None
+    quorum: Quorum,
+    peers: Mapping[int, Memory],
+    lsns: Mapping[int, int] | None = None,
+    lost: Collection[int] = (),
 ) -> Record | str:
     """Rebuild a lost record from the peers' records, or return why that is not possible yet.
 
     Store the result before the clone begins. The instance has forgotten its votes, but each candidate still knows its
-    own election. So every other voting instance must answer, and all their holds become holds here. There are two
+    own election. So every other voting instance must answer, and all their holds become holds here. There are three
     exceptions. Before the first election, a peer with an empty volume counts as having answered: it is new, or its
-    election was lost with its record. And no peer is awaited while the primary was promoted by `ha unlock`.
+    election was lost with its record. No peer is awaited while the primary was promoted by `ha unlock`. And the peers
+    in `lost`, which had no record already before the others answered, count as long as at most k records are missing.
+    Their open elections have ended, and one that they have won is in the record of another voter.
 
     The voting instances are those under every cluster size that counts for a peer that answered. The size in the
     settings is not used, because two new, empty instances would wait for each other. lsns: the LSNs of peers with
@@ -60,6 +76,9 @@ def rebuilt_record(
     answered = set(records)
     if records and max(record.highest for record in records.values()) == GENESIS.leading:
         answered |= empty_peers
+    forgetful = {quorum.ordinal, *lost}
+    if numbers and all(sum(o < n for o in forgetful) <= quorum.resized(n).sync_standbys for n in numbers):
+        answered |= forgetful
     known_to = largest_known(quorum, Record(), records)
     if any(record.is_forced for o, record in records.items() if o < known_to):
         answered |= others
@@ -67,7 +86,7 @@ def rebuilt_record(
         names = " and ".join(f"ordinal {ordinal}" for ordinal in missing)
         return (
             f"the vote record is lost, and rebuilding it needs that of {names}; "
-            "to continue without it, run `ha unlock` on an instance that has data"
+            "an instance whose volume is lost must run again, with an empty one"
         )
     holds = frozenset[Epoch]().union(*(record.holds for record in records.values()))
     floor = max(max(record.floor, record.leading) for record in records.values())
@@ -87,7 +106,7 @@ def rebuilt_record(
 
 @dataclass(frozen=True)
 class Unlock:
-    """The plan for a forced promotion without a quorum. Both fields are sorted ordinals."""
+    """The plan for a forced promotion without a quorum. Ordinals are sorted."""
 
     voters: tuple[int, ...]
     """The instances that will vote in the new epoch, including the one to be promoted."""
@@ -96,6 +115,8 @@ class Unlock:
 
     WAL that only these instances have is lost.
     """
+    members: int | None = None
+    """The number of voting instances in the new epoch, if it is not in the vote record yet."""
 
 
 def may_unlock(
@@ -109,10 +130,13 @@ def may_unlock(
     although they answer, because an instance that cannot report its position may never be able to.
     """
     known_to = largest_known(quorum, me.memory, {peer.ordinal: peer.memory for peer in peers})
-    peers = [peer for peer in peers if peer.ordinal < known_to]
+    peers = [peer for peer in peers if peer.ordinal < max(known_to, MIN_CLUSTER_SIZE)]
     if why := _why_not_unlock(me, peers):
         return why
-    sizes = _sizes_after_refusals(me, peers)
+    sizes, grown_to = _sizes_after_refusals(me, peers), None
+    if _has_lost_only_voter(me, peers, sizes):
+        grown_to = MIN_CLUSTER_SIZE
+        sizes = ((grown_to, _with_sizes(me, sizes).floor),)
     own = _proposed_by(quorum, me, sizes)
     if own is None:
         return "this instance cannot become primary: it is not a voting instance; choose another"
@@ -120,7 +144,7 @@ def may_unlock(
     quorum = quorum.resized(max(numbers, default=quorum.members))
     members = [peer for peer in (me, *peers) if peer.ordinal < quorum.members and peer.ordinal not in without]
     heard = [peer for peer in members if peer.whole and isinstance(peer.memory, Record)]
-    if why := _why_wait(quorum, numbers, heard):
+    if why := _why_wait(quorum, (1, *numbers) if grown_to else numbers, heard):
         return why
     # Do not point the operator to an instance that cannot be a candidate, however much WAL it has.
     able = [peer for peer in heard if _proposed_by(quorum, peer, sizes) is not None]
@@ -128,7 +152,17 @@ def may_unlock(
     if best.position > me.position:
         return f"ordinal {best.ordinal} has more WAL ({best.position} against {me.position}); choose that one"
     kept = sorted(peer.ordinal for peer in heard if peer.position <= me.position)
-    return Unlock(tuple(o for o in kept if o < own), tuple(o for o in range(quorum.members) if o not in kept))
+    absent = tuple(o for o in range(quorum.members) if o not in kept)
+    return Unlock(tuple(o for o in kept if o < own), absent, grown_to)
+
+
+def _has_lost_only_voter(me: Peer, peers: Sequence[Peer], sizes: Sizes) -> bool:
+    """Return whether a single instance has lost its volume while it grew to three, before its standbys could vote.
+
+    It must answer with an empty volume: with its data it would resume as primary, and need no standby for that.
+    """
+    is_empty = any(p.ordinal == 0 and isinstance(p.memory, Lost) and p.memory.blank for p in peers)
+    return is_empty and me.ordinal < MIN_CLUSTER_SIZE and [members for members, _ in sizes] == [1]
 
 
 def _why_not_unlock(me: Peer, peers: Sequence[Peer]) -> str | None:
@@ -150,9 +184,8 @@ def _why_wait(quorum: Quorum, numbers: Sequence[int], heard: Sequence[Peer]) -> 
     """Return a reason to wait, if the reachable instances may still elect a primary without data loss."""
     voters = {peer.ordinal for peer in heard if peer.replayed or peer.receiving}
     if is_majority(quorum, numbers, voters):
-        return (
-            f"{len(voters)} of {quorum.members} instances can vote and {quorum.needed} are needed: they will elect "
-            "a primary by themselves, without data loss; see `ha status`"
+        return _why_no_winner(quorum, numbers, [peer for peer in heard if peer.ordinal in voters]) or (
+            f"{len(voters)} of {quorum.members} instances can vote and {quorum.needed} are needed: {WILL_ELECT}"
         )
     if unknown := sorted({peer.ordinal for peer in heard} - voters):
         return (
@@ -160,6 +193,22 @@ def _why_wait(quorum: Quorum, numbers: Sequence[int], heard: Sequence[Peer]) -> 
             f"is unknown: wait for it, or give up the writes that only it has (--without ordinal {unknown[0]})"
         )
     return None
+
+
+def _why_no_winner(quorum: Quorum, numbers: Sequence[int], voters: Sequence[Peer]) -> str | None:
+    """Return why a majority elects no primary: only instances that cannot be promoted have enough WAL to win."""
+    for candidate in (peer for peer in voters if not peer.why_unfit):
+        votes = {peer.ordinal for peer in voters if peer.position <= candidate.position}
+        if not candidate.replayed or is_majority(quorum, numbers, votes):
+            return None
+    unfit = [peer for peer in voters if peer.why_unfit]
+    if not unfit:
+        return None
+    best = max(unfit, key=lambda peer: peer.position)
+    return (
+        f"ordinal {best.ordinal} has the most WAL, but {best.why_unfit}. The other standbys try to fetch that WAL; if "
+        f"no primary appears, fix the cause, or give up the writes that only it has (--without ordinal {best.ordinal})"
+    )
 
 
 def _sizes_after_refusals(me: Peer, peers: Sequence[Peer]) -> Sizes:

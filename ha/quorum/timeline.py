@@ -18,8 +18,10 @@ from ha.quorum.record import NEVER, Epoch, Position, Quorum, Record, Term
 __all__ = [
     "LSN_ONLY",
     "RejoinMethod",
+    "continues",
     "extends_history",
     "fork_point",
+    "lacks_initial_data",
     "noted_timeline",
     "opens_at_once",
     "position",
@@ -59,6 +61,16 @@ def noted_timeline(record: Record, timeline: int) -> Record:
     return replace(record, history=(*older, Term(last.epoch, last.after, timeline)))
 
 
+def lacks_initial_data(record: Record, lsn: int, timeline: int) -> bool:
+    """Return whether a standby may lack data with which the first primary began (rule 23). timeline: 0 if unknown.
+
+    A standby site's copy becomes a standby without a clone, and may be behind. It has all of that data once it is on
+    the first primary's timeline. A former primary always has, although a major upgrade sets its timeline back to 1.
+    """
+    reached = written(record.history, lsn)
+    return record.leading == NEVER and len(reached) == 1 and 0 < timeline < reached[0].timeline
+
+
 def wrote_own_wal_end(record: Record, quorum: Quorum) -> bool:
     """Return whether a new primary wrote the end of its WAL itself, in an earlier term as primary.
 
@@ -94,6 +106,15 @@ def extends_history(mine: Sequence[Term], theirs: Sequence[Term]) -> bool:
     """Return whether `theirs` equals or extends `mine`, including terms that have written no WAL yet."""
     begun = theirs[: len(mine)]
     return [(term.epoch, term.after) for term in mine] == [(term.epoch, term.after) for term in begun]
+
+
+def continues(mine: Sequence[Term], lsn: int, theirs: Sequence[Term], their_lsn: int) -> bool:
+    """Return whether another standby has more WAL, all of which the local history describes already (rule 22).
+
+    Its WAL must end in the last local term. Whatever follows on that timeline is then of the same epoch.
+    """
+    reached = written(theirs, their_lsn)
+    return their_lsn > lsn and len(reached) == len(mine) and extends_history(mine, reached)
 
 
 def rejoin_method(mine: Sequence[Term], lsn: int, theirs: Sequence[Term]) -> RejoinMethod:

@@ -99,7 +99,8 @@ class Peer:
 
     leads: the epoch in which it runs as primary, once it has written the epoch's row. whole, replayed: as in `Facts`.
     receiving: it had an upstream when it reported, so it may have more WAL by now. confirming: the number of voting
-    standbys that acknowledge its commits. lsn: a lower bound of its LSN, or 0 if unknown.
+    standbys that acknowledge its commits. lsn: a lower bound of its LSN, or 0 if unknown. why_unfit: why it starts no
+    election. lost_earlier: it had no vote record already before any of the other statuses was taken.
     """
 
     ordinal: int
@@ -111,6 +112,8 @@ class Peer:
     receiving: bool = False
     confirming: int = 0
     lsn: int = 0
+    why_unfit: str = ""
+    lost_earlier: bool = False
 
 
 @dataclass(frozen=True)

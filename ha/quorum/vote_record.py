@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from ha.base.settings import Member, Settings
-from ha.quorum.record import Epoch, Lost, Memory, Quorum, Record, Store
+from ha.quorum.record import UNREAD, Epoch, Lost, Memory, Quorum, Record, Store
 from ha.quorum.recovery import without_promises
 from ha.quorum.sizes import largest, newest, sizes_of
 from ha.quorum.timeline import LSN_ONLY
@@ -42,7 +42,7 @@ class Voter:
         self._settings, self._quorum = settings, quorum_of(settings)
         self._lock = threading.RLock()
         self._failpoints = settings.failpoints
-        self.record: Memory = Lost("the agent has not read the vote record yet")
+        self.record: Memory = UNREAD
         self.leads: Epoch | None = None
         self.following: Epoch | None = None
         self.handing_over = False

@@ -13,10 +13,11 @@ from rich.console import Console
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import RAW
 from ha.commands import status, unlock
+from ha.commands.unlock_advice import unlock_advice
 from ha.failover.unlock import decide_unlock
 from ha.net.http import Answer, Route, serve
 from ha.postgres.monitoring.status import NodeStatus
-from ha.quorum.record import Epoch, Lost, Record
+from ha.quorum.record import Epoch, Lost, Record, Term
 from ha.quorum.recovery import Unlock
 from ha.quorum.vote_record import quorum_of
 
@@ -156,3 +157,34 @@ def test_an_unparsable_status_counts_as_unreachable() -> None:
         "postgres-0": MINE,
         "postgres-1": None,
     }
+
+
+RECORD = Record(Epoch(4), Epoch(4), history=(Term(Epoch(4), 0, 2),))
+OTHER = replace(MINE, name="postgres-1", memory=RECORD)
+
+
+@pytest.mark.parametrize(
+    ("other", "command"),
+    [
+        pytest.param(None, "postgres-0 -- ha unlock", id="no quorum"),
+        pytest.param(OTHER, None, id="a quorum"),
+        pytest.param(replace(OTHER, damage="base/4"), None, id="a damaged standby that is not ahead"),
+        pytest.param(replace(OTHER, role="starting", settled=False), None, id="a cold start"),
+        pytest.param(replace(OTHER, role="stopped", upgrading=True), None, id="a major upgrade"),
+        pytest.param(replace(OTHER, lsn=101, damage="x", streaming=True), None, id="an unreachable primary"),
+        pytest.param(replace(OTHER, role="primary"), None, id="a promotion is under way"),
+        pytest.param(
+            replace(OTHER, lsn=101, promotion_error="no slots"),
+            "postgres-0 -- ha unlock --without postgres-1",
+            id="the standby with the most WAL cannot be promoted",
+        ),
+    ],
+)
+def test_the_status_names_the_command_only_if_no_election_can_succeed(other, command):
+    nodes = [
+        replace(MINE, memory=RECORD).to_json(),
+        other.to_json() if other else GONE,
+        {**GONE, "name": "postgres-2"},
+    ]
+    advice = list(unlock_advice(SETTINGS, nodes))
+    assert advice[-1].endswith(command) if command else not advice

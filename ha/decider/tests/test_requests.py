@@ -2,6 +2,7 @@
 
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -81,14 +82,14 @@ def test_an_error_is_the_reply(world, ask):
     def fail():
         raise OSError("Read-only file system")
 
-    assert ask(RestoreStep(fail)).result() == Reply(False, "Read-only file system")
+    world.instance.in_place_restore.stop = fail
+    assert ask(RestoreStep("stop")).result() == Reply(False, "Read-only file system")
 
 
 def test_a_withdrawn_request_is_not_carried_out(world):
-    ran = []
-    reply = world.decider.requests.ask(RestoreStep(lambda: ran.append(True)), 0)
+    reply = world.decider.requests.ask(RestoreStep("stop"), 0)
     world.tick()
-    assert (reply.succeeded, ran) == (False, [])
+    assert (reply.succeeded, world.instance.in_place_restore.holds) == (False, False)
 
 
 def test_one_long_operation_runs_at_a_time(world, ask):
@@ -104,3 +105,16 @@ def test_one_long_operation_runs_at_a_time(world, ask):
     assert first.result() == Reply(True, "postgres-0 is primary", 6)
     assert ask(Upgrade(lambda: None)).result().succeeded
     assert world.decider.state is State.UPGRADING
+    for step in ("stop", "begin"):
+        assert "upgrading" in ask(RestoreStep(step)).result().why
+
+
+def test_an_operation_whose_thread_cannot_start_is_refused_and_frees_the_slot(world, ask, monkeypatch):
+    world.remember(LEADING)
+    world.actions.run_as_primary()
+    world.instance.voter.leads, world.instance.voter.following = FOUR, None
+    thread = Mock(start=Mock(side_effect=RuntimeError("can't start new thread")))
+    monkeypatch.setattr("ha.decider.act.threading.Thread", lambda **_: thread)
+    for request in (SwitchoverRequest(None), Upgrade(print)):
+        assert ask(request).result() == Reply(False, "can't start new thread")
+        assert world.decider.state is State.PRIMARY

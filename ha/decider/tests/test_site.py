@@ -37,4 +37,4 @@ def test_a_deposed_site_admits_no_client(world, site, record, admits):
 @pytest.mark.parametrize(("role", "is_done"), [(Role.ACTIVE, True), (Role.STANDBY, False)])
 def test_only_the_active_site_is_restored_in_place(site, ask, role, is_done):  # noqa: F811
     site.save(replace(ACTIVE, role=role, marker=EAST))
-    assert ask(RestoreStep(lambda: None)).result().succeeded is is_done
+    assert ask(RestoreStep("release")).result().succeeded is is_done

@@ -203,6 +203,14 @@ def test_a_damaged_standby_is_no_candidate(world: World, other: NodeStatus, done
     assert ticks(world, 30, replace(DAMAGED, streaming=False), Gone()) == done
 
 
+@pytest.mark.parametrize(("timeline", "done"), [(1, []), (4, ["promote 16"])])
+def test_the_copy_of_a_standby_site_is_no_candidate_before_it_reaches_the_first_primary(
+    world, timeline, done
+):
+    world.remember(replace(BOUND, history=(Term(FIVE, 0, timeline=4),)))
+    assert ticks(world, 3, replace(ALONE, timeline=timeline), DOWN) == done
+
+
 def test_no_candidate_waits_for_a_damaged_standby(world: World) -> None:
     world.others.say["postgres-0"] = replace(OTHER, lsn=101, damage="no files")
     assert ticks(world, 0.2, ME, DOWN) == ["promote 16"]

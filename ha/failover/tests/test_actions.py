@@ -11,7 +11,9 @@ import pytest
 
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
+from ha.base.timeouts import STAND_BACK_S
 from ha.failover import actions
+from ha.failover.failed_promotions import FailedPromotions
 from ha.failover.instance import Instance
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Record, Term
@@ -42,8 +44,7 @@ class Promoting:
         if name in self.fails:
             raise self.fails.pop(name)
 
-    def _promote(self, settings: Any, server: Any, is_primary: Any, beat: Any, meanwhile: Any) -> None:
-        meanwhile()
+    def _promote(self, settings: Any, server: Any, is_primary: Any, beat: Any) -> None:
         self._step("promote")
         assert not is_primary()
         server.says = NodeStatus("postgres-1", "primary", timeline=3, lsn=101)
@@ -71,21 +72,45 @@ def test_a_new_primary_is_announced_only_after_its_epoch_row_is_written(promotin
     assert "kube_flask.epoch = '7'\n" in conf
 
 
-def test_a_failed_write_of_the_epoch_row_is_retried_in_the_next_tick(promoting: Promoting) -> None:
-    promoting.fails["the epoch's row"] = psycopg2.OperationalError("the server closed the connection")
-    acts, voter = promoting.instance.actions, promoting.instance.voter
-    with pytest.raises(psycopg2.Error):
-        acts.promote(SEVEN)
-    assert (acts.primary, voter.leads) == (True, None)
-    acts.finish_promotion()
-    assert voter.leads == SEVEN
+@pytest.mark.parametrize(
+    ("step", "error"),
+    [
+        ("the epoch's row", psycopg2.ProgrammingError("relation does not exist")),
+        ("slots", psycopg2.extensions.QueryCanceledError("a slow disk has caused a statement timeout")),
+    ],
+)
+def test_a_harmless_failure_does_not_stop_a_promotion(promoting, step, error):
+    promoting.fails[step] = error
+    promoting.instance.actions.promote(SEVEN)
+    assert (promoting.instance.voter.leads, promoting.instance.status().promotion_error) == (SEVEN, "")
 
 
-def test_after_a_failed_promotion_the_instance_is_still_a_standby(promoting: Promoting) -> None:
-    promoting.fails["promote"] = CommandFailed(["pg_promote"], None, "PostgreSQL takes no writes yet")
-    with pytest.raises(CommandFailed):
+@pytest.mark.parametrize(
+    ("step", "error"),
+    [
+        ("promote", CommandFailed(["pg_promote"], None, "PostgreSQL takes no writes yet")),
+        ("slots", psycopg2.OperationalError("all replication slots are in use")),
+    ],
+)
+def test_after_a_failed_promotion_the_instance_is_a_standby_that_stands_back(world, promoting, step, error):
+    promoting.fails[step] = error
+    with pytest.raises(type(error)):
         promoting.instance.actions.promote(SEVEN)
     assert (promoting.instance.actions.standby, promoting.instance.voter.leads) == (True, None)
+    assert promoting.instance.status().promotion_error == str(error)
+    world.sleep(STAND_BACK_S[0])
+    assert not promoting.instance.status().promotion_error
+
+
+def test_the_pause_doubles_with_each_failed_promotion_and_ends_with_a_newer_epoch(world):
+    failures = FailedPromotions()
+    for epoch, pause_s in zip(range(7, 100, 15), (4, 8, 16, 32, 32), strict=False):
+        record = Record(Epoch(epoch), Epoch(epoch))
+        failures.add(record.floor, OSError("no slots"))
+        world.sleep(pause_s - 1)
+        assert (failures.why(record), failures.why(Record(Epoch(200), Epoch(200)))) == ("no slots", "")
+        world.sleep(1)
+        assert not failures.why(record)
 
 
 def test_a_winner_with_outdated_synchronous_standby_names_restarts_before_its_promotion(

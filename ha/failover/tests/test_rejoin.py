@@ -336,6 +336,7 @@ def test_the_files_that_a_rewind_has_written_are_verified(
     copying: Copying, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     times: list[float] = []
+    monkeypatch.setattr(resync, "checkpoint_source", lambda *_: None)
     monkeypatch.setattr(resync, "rewind", lambda *_: times.append(time.time()))
     monkeypatch.setattr(copying.instance.checksum_scan, "verify_files_written_since", times.append)
     copying.instance.resync.run(replace(PLAN, way=RejoinMethod.REWIND))

@@ -12,17 +12,20 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
+import psycopg2
+
 from ha.base.process import CommandFailed, beating
 from ha.base.settings import Member, Settings
-from ha.postgres.cloning.clone import STALLED_S, run_copy
+from ha.postgres.cloning.clone import STALLED_S, Abandoned, run_copy
 from ha.postgres.config.files import point_at_config
 from ha.postgres.conninfo import conninfo
 from ha.postgres.data_directory import Volume, bytes_in, read_control
 from ha.postgres.replication import connect_to
+from ha.postgres.sessions.deadline import interruptible
 from ha.postgres.sessions.platform_sessions import HOME
 from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
 
-__all__ = ["preserved_wal", "rewind"]
+__all__ = ["checkpoint_source", "preserved_wal", "rewind"]
 
 log = logging.getLogger("ha.provision")
 RECOVERY_S = 3600.0
@@ -31,18 +34,49 @@ NOTHING_DONE = "no rewind required"
 DIVERGED = re.compile(r"diverged at WAL location (\S+) on")
 
 
-def rewind(
-    settings: Settings, volume: Volume, source: Member, beat: Callable[[], None], fork: int | None = None
+def checkpoint_source(
+    settings: Settings, source: Member, beat: Callable[[], None], unwanted: Callable[[], str | None]
 ) -> None:
-    """Run pg_rewind against the primary. The data stays marked as unfinished until the caller clears the mark.
+    """Run a checkpoint on the primary, because pg_rewind reads the new timeline from its control file.
 
-    fork: the LSN at which the two histories diverged. Raises psycopg2.Error and CommandFailed. It is also a failure if
-    pg_rewind finds no divergence, or one after `fork`: WAL that the primary lacks would then remain.
+    Raises psycopg2.Error, and Abandoned if `unwanted` returns a reason meanwhile.
     """
-    with closing(connect_to(settings, source, timeout_s=STALLED_S)) as connection, beating(beat):
-        # pg_rewind reads the primary's control file: it must already show the new timeline.
-        connection.cursor().execute("CHECKPOINT")
-    volume.note(rewinding=True)
+    reasons = []
+    with (
+        closing(connect_to(settings, source, timeout_s=STALLED_S)) as session,
+        interruptible(session) as interrupt,
+    ):
+
+        def watch() -> None:
+            beat()
+            if why := unwanted():
+                reasons.append(why)
+                interrupt()
+
+        try:
+            with beating(watch):
+                session.cursor().execute("CHECKPOINT")
+        except psycopg2.Error:
+            if not reasons:
+                raise
+    if reasons:
+        raise Abandoned(reasons[0])
+
+
+def rewind(
+    settings: Settings,
+    volume: Volume,
+    source: Member,
+    beat: Callable[[], None],
+    fork: int | None = None,
+    unwanted: Callable[[], str | None] = lambda: None,
+) -> None:
+    """Run pg_rewind against the primary. Call `checkpoint_source` first, and mark the data as unfinished meanwhile.
+
+    fork: the LSN at which the two histories diverged. Raises Abandoned if `unwanted` returns a reason, and
+    CommandFailed. It is also a failure if pg_rewind finds no divergence, or one after `fork`: WAL that the primary
+    lacks would then remain.
+    """
     # pg_rewind runs crash recovery in single-user mode, which refuses to start with standby.signal.
     volume.make_primary()
     server = conninfo(settings, source, dbname=HOME)
@@ -53,12 +87,17 @@ def rewind(
             beat()
             discard_copies()
 
-        output = run_copy(command, beat=meanwhile, stalled_s=RECOVERY_S).strip()
+        output = run_copy(command, beat=meanwhile, unwanted=unwanted, stalled_s=RECOVERY_S).strip()
     log.info(output)
     diverged = DIVERGED.search(output)
     if NOTHING_DONE in output or (diverged and fork is not None and parse_lsn(diverged[1]) > fork):
         raise CommandFailed(command, 0, output)
-    run_copy(["initdb", "--sync-only", "-D", str(volume.pgdata)], beat=beat, stalled_s=RECOVERY_S)
+    run_copy(
+        ["initdb", "--sync-only", "-D", str(volume.pgdata)],
+        beat=beat,
+        unwanted=unwanted,
+        stalled_s=RECOVERY_S,
+    )
     point_at_config(volume.pgdata, settings.run)
     volume.make_standby()
 

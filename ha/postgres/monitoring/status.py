@@ -11,9 +11,19 @@ from typing import Any, NamedTuple
 from ha.base.settings import Settings
 from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.wal.wal_names import parse_lsn, show_lsn
-from ha.quorum.record import NEVER, Epoch, Lost, Memory, Record, memory_from_json, memory_to_json
+from ha.quorum.record import (
+    GENESIS,
+    NEVER,
+    UNREAD,
+    Epoch,
+    Lost,
+    Memory,
+    Record,
+    memory_from_json,
+    memory_to_json,
+)
 from ha.quorum.record import Position as VotePosition
-from ha.quorum.timeline import position
+from ha.quorum.timeline import lacks_initial_data, position
 from ha.quorum.vote import Peer
 
 __all__ = [
@@ -35,6 +45,7 @@ __all__ = [
     "peers_of",
     "primary_of",
     "standbys_needed",
+    "witnesses",
 ]
 
 log = logging.getLogger("ha.node")
@@ -65,9 +76,6 @@ class Replica:
     lag_bytes: int
 
 
-UNREAD = Lost("the agent has just started")
-
-
 @dataclass(frozen=True)
 class NodeStatus:
     """The status that one instance reports about itself.
@@ -92,6 +100,7 @@ class NodeStatus:
         resizing_to: the number of voting instances after the next switchover.
         advancing: the number of standbys whose replication makes progress, however slowly.
         damage: why this instance cannot open its databases; empty if it can.
+        promotion_error: why its last promotion failed, while it leaves the elections to the others for that reason.
         login_s: how long a new login takes.
         corrupt: the display names of the first few relations that have a page with a confirmed checksum failure.
         suspect: the databases with a checksum failure whose relation the scan is still searching for.
@@ -134,6 +143,7 @@ class NodeStatus:
     resizing_to: int = 0
     advancing: int = 0
     damage: str = ""
+    promotion_error: str = ""
     login_s: float = 0.0
     corrupt: tuple[str, ...] = ()
     suspect: tuple[str, ...] = ()
@@ -159,6 +169,27 @@ class NodeStatus:
             if self.free_bytes is None or not self.size_bytes
             else DiskSpace(self.free_bytes, self.size_bytes)
         )
+
+    @property
+    def has_lost_record(self) -> bool:
+        """Whether the agent has looked for its vote record, and found none that it can use."""
+        return isinstance(self.memory, Lost) and self.memory != UNREAD
+
+    @property
+    def lacks_initial_data(self) -> bool:
+        """Whether this standby has yet to reach the WAL of the first primary."""
+        return isinstance(self.memory, Record) and lacks_initial_data(self.memory, self.lsn, self.timeline)
+
+    @property
+    def why_unfit(self) -> str:
+        """Why this instance starts no election, however much WAL it has; empty if it may."""
+        if self.damage:
+            return "it cannot open its databases"
+        if self.disk_space and not self.disk_space.can_lead:
+            return "its volume is too full for a promotion"
+        if self.lacks_initial_data:
+            return "its copy may lack writes of the former site, which the first primary has"
+        return self.promotion_error and f"its promotion failed: {self.promotion_error}"
 
     @property
     def follows_archive(self) -> bool:
@@ -214,6 +245,7 @@ def as_peer(status: NodeStatus, ordinal: int) -> Peer:
         receiving=status.streaming,
         confirming=status.confirming,
         lsn=status.lsn,
+        why_unfit=status.why_unfit,
     )
 
 
@@ -278,6 +310,16 @@ def primary_of(answers: Answers) -> NodeStatus | None:
     """Return the status of the primary with the highest epoch, or None."""
     leaders = [answer for answer in answers.values() if answer and answer.leads is not None]
     return max(leaders, key=lambda answer: answer.leads or 0, default=None)
+
+
+def witnesses(record: Record, answers: Answers) -> int:
+    """Return how many of the instances that answered would know of a newer primary than that of `record`.
+
+    One without a vote record would not. Before the first election it counts all the same, because it is new. So it does
+    after `ha unlock`, with which the operator has given up what the others knew.
+    """
+    is_exempt = record.promise == GENESIS.leading or record.is_forced
+    return sum(one is not None and (is_exempt or not one.has_lost_record) for one in answers.values())
 
 
 def standbys_needed(primary: NodeStatus, sync_standbys: int = 1) -> int:

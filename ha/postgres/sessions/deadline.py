@@ -8,14 +8,14 @@ from __future__ import annotations
 import os
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
 import psycopg2
 import psycopg2.extensions
 
-__all__ = ["GRACE_S", "cursor_with_deadline"]
+__all__ = ["GRACE_S", "cursor_with_deadline", "interruptible"]
 
 GRACE_S = 1.0
 """The client-side deadline is this much longer than statement_timeout.
@@ -36,17 +36,28 @@ def cursor_with_deadline(seconds: float) -> type[psycopg2.extensions.cursor]:
 
 
 @contextmanager
-def _deadline(session: psycopg2.extensions.connection, seconds: float) -> Iterator[None]:
-    expired = threading.Event()
+def interruptible(session: psycopg2.extensions.connection) -> Iterator[Callable[[], None]]:
+    """Yield a function with which another thread closes the connection, so that a waiting statement fails."""
     # Use a duplicate: libpq closes its descriptor on an error, and another thread could then reuse the number.
     with socket.socket(fileno=os.dup(session.fileno())) as duplicate:
 
         def interrupt() -> None:
-            expired.set()
             with suppress(OSError):
                 duplicate.shutdown(socket.SHUT_RDWR)
 
-        timer = threading.Timer(seconds, interrupt)
+        yield interrupt
+
+
+@contextmanager
+def _deadline(session: psycopg2.extensions.connection, seconds: float) -> Iterator[None]:
+    expired = threading.Event()
+    with interruptible(session) as interrupt:
+
+        def expire() -> None:
+            expired.set()
+            interrupt()
+
+        timer = threading.Timer(seconds, expire)
         timer.daemon = True
         timer.start()
         try:

@@ -4,6 +4,8 @@ PostgreSQL starts a walreceiver only after it has replayed all of pg_wal. Until 
 synchronous standby, and its commits wait. This receiver does the walreceiver's job meanwhile, with the same login and
 replication slot. It writes straight into pg_wal, so the acknowledged WAL is found after a restart, in an election, and
 by an agent of an older release.
+
+Without a primary, it can also copy WAL from another standby (rule 22).
 """
 
 from __future__ import annotations
@@ -55,12 +57,20 @@ class OtherHistory(RuntimeError):
 class BacklogReceiver:
     """Streams in a thread of its own until it is stopped. No walreceiver may run meanwhile.
 
-    upstream: returns primary_conninfo and primary_slot_name, as a walreceiver would get them.
+    upstream: returns primary_conninfo and primary_slot_name, as a walreceiver would get them. is_same_history: gets the
+    source's newest timeline. Without a slot, only the source's agent knows which epoch wrote that timeline. It is
+    queried after the login, so that the answer is about the server at the other end of that connection.
     """
 
-    def __init__(self, standby: LocalStandby, upstream: Callable[[], dict[str, str]]) -> None:
+    def __init__(
+        self,
+        standby: LocalStandby,
+        upstream: Callable[[], dict[str, str]],
+        is_same_history: Callable[[int], bool] = lambda timeline: True,
+    ) -> None:
         self._standby = standby
         self._upstream = upstream
+        self._is_same_history = is_same_history
         self._stopped = threading.Event()
         self._writing = threading.Lock()
         self.flushed = standby.end
@@ -99,7 +109,7 @@ class BacklogReceiver:
             # The slot exists only on the elected primary that this standby follows, so any other server fails here.
             # Nothing is written to pg_wal before the primary has sent WAL.
             cursor.start_replication(
-                slot_name=upstream["primary_slot_name"],
+                slot_name=upstream.get("primary_slot_name"),
                 start_lsn=wal.start,
                 timeline=wal.timeline,
                 status_interval=STATUS_S,
@@ -115,6 +125,8 @@ class BacklogReceiver:
         system_id, newest, *_ = cursor.fetchone()
         if system_id != standby.system_id or newest < standby.timeline:
             raise OtherHistory(f"the primary has system identifier {system_id} and timeline {newest}")
+        if not self._is_same_history(newest):
+            raise OtherHistory("the source's WAL no longer continues the local WAL")
         text, missing = "", {}
         for timeline in range(max(2, min(standby.timeline + 1, newest)), newest + 1):
             cursor.execute(f"TIMELINE_HISTORY {timeline}")

@@ -26,6 +26,7 @@ UNIT: tuple[Config, ...] = (
     Config("5 instances, k=2, an election, a write", 5, 2, Budget(1, 1), (1,)),
     Config("5 instances, k=1, an election, a write", 5, 1, Budget(1, 1), (1,)),
     Config("3 instances, slow replay, an election, a write", 3, 1, Budget(1, 1), ALL, slow_replay=True),
+    Config("3 instances, fetched WAL, an election, a write", 3, 1, Budget(1, 1), ALL, fetches=True),
     *resize_configs.UNIT,
 )
 
@@ -59,6 +60,11 @@ DEEP: tuple[Config, ...] = (
     ),
     Config("3 instances, slow replay, two elections, a write", 3, 1, Budget(2, 1), ALL, slow_replay=True),
     Config("5 instances, k=2, slow replay, an election, a write", 5, 2, Budget(1, 1), (1,), slow_replay=True),
+    Config("3 instances, fetched WAL, two elections, a write", 3, 1, Budget(2, 1), ALL, fetches=True),
+    Config("5 instances, k=2, fetched WAL, an election, a write", 5, 2, Budget(1, 1), (1,), fetches=True),
+    Config("3 instances, two lost volumes, an election, a write", 3, 1, Budget(1, 1, 0, 2), ALL),
+    Config("5 instances, k=2, two lost volumes, an election, a write", 5, 2, Budget(1, 1, 0, 2), (1,)),
+    Config("5 instances, k=2, two lost volumes, two elections", 5, 2, Budget(2, 0, 0, 2), (1,)),
     *resize_configs.DEEP,
 )
 
@@ -97,6 +103,8 @@ OTHERS: Mapping[str, Config] = {
     "a half-cloned instance votes": LOSS,
     "a later vote ends earlier holds": Config("two elections, a write", 3, 1, Budget(2, 1), (1, 2)),
     "a lost record is replaced by an empty one": LOSS,
+    "any number of records may be missing in a rebuild": replace(LOSS, budget=Budget(1, 1, 0, 2)),
+    "a standby fetches WAL of any history": replace(ONE, fetches=True),
     "a deposed primary restarts in place": Config(
         "an election after one, a crash", 3, 1, Budget(2, 0, 1), (1, 2), prefix=_elected(1, 1, 0)
     ),

@@ -125,6 +125,7 @@ STEP_DESCRIPTIONS = {
     "close": "gives epoch {} up",
     "follow": "follows the primary of epoch {}",
     "finish": "finishes its rewind or clone from the primary of epoch {}, and acknowledges",
+    "fetch": "copies a record from another standby",
     "replay": "replays a record",
     "receive": "receives a record of epoch {}'s primary, and acknowledges",
     "reconnect": "reconnects by itself to the same address, where the primary of epoch {} runs now",

@@ -28,7 +28,8 @@ def stuck(system: System, state: State) -> Iterator[tuple[str, str | None]]:
     """Yield each recovery scenario for this state, with None if a primary results, else the final state.
 
     The scenarios: all instances return, all restart, or any one has failed permanently. Losing an instance or a volume
-    while another instance has incomplete data is not guaranteed to recover, and is skipped.
+    while another instance has incomplete data is not guaranteed to recover, and is skipped. Five instances must recover
+    from two lost volumes, though.
 
     Further scenarios have one mute instance: its agent answers, but its PostgreSQL never reports a position, because it
     lacks WAL or crashes at every start. It is recloned from the next primary. If another instance has failed too, `ha
@@ -42,7 +43,7 @@ def stuck(system: System, state: State) -> Iterator[tuple[str, str | None]]:
         return
     unfinished = _unfinished(state)
     lost = any(isinstance(state.instances[i].record, Lost) for i in unfinished)
-    if len(unfinished) <= 1 or not lost:
+    if len(unfinished) <= (1 if system.config.resizable else system.config.sync_standbys) or not lost:
         yield "all return", recovers(system, state)
         yield "all restart", recovers(system, state, restarted=True)
     for i in range(len(state.instances)):
@@ -303,6 +304,7 @@ class Healed:
                 replayed=replayed,
                 confirming=confirming,
                 lsn=len(instance.log) if replayed else 0,
+                lost_earlier=isinstance(instance.record, Lost),
             )
         return self._described[key]
 

@@ -71,16 +71,18 @@ def _former_members(quorum: Quorum, record: Memory, facts: Facts, request: Reque
     return vote.consider(quorum, record, replace(facts, lsn=0), request)
 
 
-def _asks_its_primary(quorum: Quorum, peers: PeerRecords, lsns: Mapping[int, int]) -> Record | str:
+def _asks_its_primary(quorum: Quorum, peers: PeerRecords, *_: object) -> Record | str:
     return recovery.rebuilt_record(quorum, dict.fromkeys(peers, peers[0]))
 
 
-def _asks_members(quorum: Quorum, peers: PeerRecords, lsns: Mapping[int, int]) -> Record | str:
+def _asks_members(quorum: Quorum, peers: PeerRecords, lsns: Mapping[int, int], _: object) -> Record | str:
     members = max(n for o in range(MIN_CLUSTER_SIZE) for n in sizes_that_count(peers[o], lsns.get(o)))
     return recovery.rebuilt_record(quorum, {o: record for o, record in peers.items() if o < members}, lsns)
 
 
-def _waits_for_the_newest(quorum: Quorum, peers: PeerRecords, lsns: Mapping[int, int]) -> Record | str:
+def _waits_for_the_newest(
+    quorum: Quorum, peers: PeerRecords, lsns: Mapping[int, int], _: object
+) -> Record | str:
     members = newest(Record(sizes=merged(*map(sizes_of, peers.values()))))
     return recovery.rebuilt_record(quorum, {**dict.fromkeys(range(members, 5), Record()), **peers}, lsns)
 

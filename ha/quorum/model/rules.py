@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from operator import attrgetter
 
@@ -60,10 +60,11 @@ class Rules:
     release: Callable[[Record, Mapping[Epoch, EpochState]], Record] = next_action.release
     follow: Callable[[Memory, Epoch, History | None, Sizes], Bound | str] = next_action.follow
     restart: Callable[[Memory], Bound | Lost] = recovery.restart
-    rebuild: Callable[[Quorum, Mapping[int, Memory], Mapping[int, int]], Record | str] = (
+    rebuild: Callable[[Quorum, Mapping[int, Memory], Mapping[int, int], Collection[int]], Record | str] = (
         recovery.rebuilt_record
     )
     way_back: Callable[[History, int, History], RejoinMethod] = timeline.rejoin_method
+    may_fetch: Callable[[History, int, History, int], bool] = timeline.continues
     decide: Callable[..., NextAction] = next_action.next_action
     may_leave: Callable[[int, int], bool] = archivable.may_archive
     asked: Callable[[Memory, int], int] = _asked
@@ -232,8 +233,14 @@ def _closed_while_asking(record: Memory, epoch: Epoch) -> EpochState:
     return EpochState.CLOSED if state is EpochState.OPEN else state
 
 
-def _rebuilt_unasked(quorum: Quorum, peers: Mapping[int, Memory], lsns: Mapping[int, int]) -> Record | str:
+def _rebuilt_unasked(*_: object) -> Record | str:
     return Record()
+
+
+def _rebuilt_from_any(quorum: Quorum, peers: Mapping[int, Memory], *_: object) -> Record | str:
+    return recovery.rebuilt_record(
+        quorum, {o: r if isinstance(r, Record) else Record() for o, r in peers.items()}
+    )
 
 
 def _lead_after_all(record: Memory, facts: Facts, epoch: Epoch) -> Bound | Refused | Silent:
@@ -272,6 +279,8 @@ WEAKENED: Mapping[str, Rules] = {
     "a primary reports its epoch as closed": Rules(says=_closed_while_led),
     "a later vote ends earlier holds": Rules(consider=_one_hold),
     "a lost record is replaced by an empty one": Rules(rebuild=_rebuilt_unasked),
+    "any number of records may be missing in a rebuild": Rules(rebuild=_rebuilt_from_any),
+    "a standby fetches WAL of any history": Rules(may_fetch=lambda _, lsn, __, theirs: theirs > lsn),
     "a deposed primary restarts in place": Rules(restart=_always_in_place),
     "divergence is seen by timelines": Rules(way_back=_way_by_timeline),
     "a term without WAL stays in the history": Rules(lead=_lead_after_all),

@@ -130,6 +130,7 @@ class Instances:
                 instance.upstream,
                 instance.flushed,
                 floor,
+                isinstance(instance.record, Record),
                 instance.log,
             )
             object.__setattr__(instance, "number", len(self._interned))
@@ -196,7 +197,8 @@ class Config:
     record and its epoch's row are separate records, and it may crash between them. prefix: scripted steps from the
     healthy cluster, after which the search begins. outside: the volumes of instances that do not vote initially. gone:
     sets of ordinals without which the rest must still elect a primary. slow_replay: a standby replays a record in a
-    separate step, at any time after it has acknowledged the record.
+    separate step, at any time after it has acknowledged the record. fetches: a standby without an upstream may copy WAL
+    from another standby at any time.
     """
 
     name: str
@@ -210,6 +212,7 @@ class Config:
     outside: tuple[Volume, ...] = ()
     gone: tuple[tuple[int, ...], ...] = ()
     slow_replay: bool = False
+    fetches: bool = False
 
     @property
     def volumes(self) -> tuple[Volume, ...]:

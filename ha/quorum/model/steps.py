@@ -152,7 +152,9 @@ class Steps:
         record = instance.record
         if isinstance(record, Lost):
             lsns = {j: len(peer.log) for j, peer in peers if peer.whole}
-            begun = self.rules.rebuild(self.quorum(instance), {j: peer.record for j, peer in peers}, lsns)
+            records = {j: peer.record for j, peer in peers}
+            lost = {j for j, theirs in records.items() if isinstance(theirs, Lost)}
+            begun = self.rules.rebuild(self.quorum(instance), records, lsns, lost)
             if isinstance(begun, str):
                 return None
             record = begun
@@ -193,6 +195,16 @@ class Steps:
         """Flush and acknowledge the next record from the upstream. replays: also replay it immediately."""
         backlog = 0 if replays else instance.backlog + 1
         return self._confirm(replace(instance, log=(*instance.log, record), backlog=backlog))
+
+    @cached
+    def fetch(self, instance: Instance, source: Instance) -> Instance | None:
+        """Copy the next record from another standby. No primary learns of that."""
+        if not (isinstance(instance.record, Record) and isinstance(source.record, Record)):
+            return None
+        end = len(instance.log)
+        if not self.rules.may_fetch(instance.record.history, end, source.record.history, len(source.log)):
+            return None
+        return replace(instance, log=(*instance.log, source.log[end]))
 
     @cached
     def replay(self, instance: Instance, records: int) -> Instance | None:

@@ -35,6 +35,7 @@ from ha.quorum.model.steps import Steps
 from ha.quorum.next_action import Follow, Reclone
 from ha.quorum.record import Epoch, Quorum, Record, Sizes
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, lacks, merged, sizes_of
+from ha.quorum.timeline import position
 from ha.quorum.vote import Peer
 
 __all__ = [
@@ -76,14 +77,14 @@ class Tracker:
         resumes = tuple(
             [self._resume_epochs.get(n) or self._resume_epoch(j, n) for j, n in enumerate(instances)]
         )
-        key = (state.shared, cost, i if cost.losses else NO_EPOCH, resumes, *[n.stream for n in instances])
+        key = (state.shared, cost, resumes, *[n.stream for n in instances])
         if key not in self._updates:
-            self._updates[key] = self._update_shared(state.shared, cost, i, resumes, instances)
+            self._updates[key] = self._update_shared(state.shared, cost, resumes, instances)
         shared, streaming = self._updates[key]
         return State(self._forget(instances, held, streaming), shared)
 
     def _update_shared(
-        self, shared: Shared, cost: Budget, i: int, resumes: Sequence[int], instances: Sequence[Instance]
+        self, shared: Shared, cost: Budget, resumes: Sequence[int], instances: Sequence[Instance]
     ) -> tuple[Shared, Streaming]:
         """Return the new `Shared`, and which replication state of each instance can still affect later steps.
 
@@ -94,7 +95,7 @@ class Tracker:
         histories = dict(shared.histories)
         histories.update((n.leads, n.log) for n in instances if n.primary)
         if cost.losses:
-            self._drop_lost(instances, i, histories)
+            self._drop_lost(instances, dict(shared.acked), histories)
         acked = self._acknowledge(instances, histories, dict(shared.acked))
         live = {epoch for n, resume in zip(instances, resumes, strict=True) for epoch in (n.leads, resume)}
         streaming = tuple(
@@ -120,10 +121,15 @@ class Tracker:
         )
         return self.intern(Shared(*fields)), streaming
 
-    def _drop_lost(self, instances: Sequence[Instance], lost: int, histories: dict[int, Log]) -> None:
-        """Drop the WAL histories that vanish with a lost volume: those of its epochs that no instance ever followed."""
+    def _drop_lost(
+        self, instances: Sequence[Instance], acked: dict[int, int], histories: dict[int, Log]
+    ) -> None:
+        """Drop the WAL histories that vanish with lost volumes: without an acknowledged write, primary or follower."""
+        lost = {i for i, n in enumerate(instances) if not isinstance(n.record, Record)}
         floor = max(n.record.floor for n in instances if isinstance(n.record, Record) and not n.foreign)
-        for epoch in [e for e in histories if e % self._size == lost and floor < e != EARLIER]:
+        for epoch in [
+            e for e in histories if e % self._size in lost and floor < e != EARLIER and e not in acked
+        ]:
             del histories[epoch]
 
     def _acknowledge(
@@ -307,6 +313,8 @@ class System:
                 yield from self._maybe("reconnect", state, i, steps.reconnect(instance, epoch), epoch)
         if instance.upstream != NO_EPOCH:
             yield from self._receive(state, i, instance, led.get(instance.upstream))
+        elif self.config.fetches and instance.whole and instance.asks == NO_EPOCH:
+            yield from self._fetch(state, i, instance)
         if any(target == i for target, _ in state.shared.handoffs):
             yield from self._maybe("take_over", state, i, steps.take_over(instance), NO_EPOCH)
 
@@ -400,6 +408,20 @@ class System:
         elif len(instance.log) < len(history):
             after = self.steps[i].receive(instance, history[len(instance.log)], not self.config.slow_replay)
             yield from self._maybe("receive", state, i, after, instance.upstream)
+
+    def _fetch(self, state: State, i: int, instance: Instance) -> Iterator[Step]:
+        for source in state.instances:
+            after = self.steps[i].fetch(instance, source) if source.whole else None
+            if after is None:
+                continue
+            # The local history must name the epoch that wrote the record, because votes rely on that.
+            assert isinstance(after.record, Record)
+            writer = position(after.record, len(after.log)).epoch
+            if after.log != source.log[: len(after.log)] or after.log[-1] not in (writer, ~writer):
+                torn = self._tracker.intern(replace(state.shared, torn=i))
+                yield ("fetch", i, NO_EPOCH), state._replace(shared=torn)
+            else:
+                yield from self._maybe("fetch", state, i, after, NO_EPOCH)
 
     def _faults(self, state: State, i: int, instance: Instance) -> Iterator[Step]:
         budget = state.shared.budget

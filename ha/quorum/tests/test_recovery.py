@@ -59,7 +59,7 @@ def test_a_record_is_not_rebuilt_until_every_other_voting_instance_answers(
 ) -> None:
     why = rebuilt_record(Quorum(0, 3, 1), dict(peers))
     assert isinstance(why, str)
-    assert "ordinal 2; to continue without it" in why
+    assert "ordinal 2; an instance whose volume is lost" in why
 
 
 def test_a_rebuilt_record_closes_own_elections_unless_a_peer_followed_one() -> None:
@@ -94,6 +94,22 @@ def test_an_empty_volume_counts_as_an_answer_only_before_the_first_election(
     peers: dict[int, Record | Lost],
 ) -> None:
     assert isinstance(rebuilt_record(Quorum(1, 3, 1), dict(peers)), str)
+
+
+@pytest.mark.parametrize(
+    ("sizes", "empty", "lost_earlier", "is_rebuilt"),
+    [
+        pytest.param((5,), {3}, {3}, True, id="two of five"),
+        pytest.param((5,), {3}, set(), False, id="the other statuses may be older than the second loss"),
+        pytest.param((5,), {3, 4}, {3, 4}, False, id="three of five"),
+        pytest.param((3,), {2}, {2}, False, id="two of three"),
+        pytest.param((3, 5), {2}, {2}, False, id="two of the three that a scale-down keeps"),
+    ],
+)
+def test_up_to_k_records_may_be_missing(sizes, empty, lost_earlier, is_rebuilt):
+    record = Record(Epoch(15), Epoch(15), sizes=tuple((members, Epoch(15)) for members in sizes))
+    peers = {ordinal: FOUNDER if ordinal in empty else record for ordinal in range(max(sizes))}
+    assert isinstance(rebuilt_record(Quorum(1, 5, 2), peers, None, lost_earlier), Record) is is_rebuilt
 
 
 def test_missing_instances_are_not_awaited_after_an_unlock() -> None:
@@ -182,6 +198,23 @@ def test_unlock_can_exclude_an_instance_that_cannot_report_its_position() -> Non
     mute = replace(member(1), replayed=False)
     assert may_unlock(Quorum(0, 3, 1), ME, [mute], frozenset({1})) == Unlock((0,), (1, 2))
     assert "ordinal 1 is still" in str(may_unlock(Quorum(0, 3, 1), ME, [mute], frozenset({2})))
+
+
+@pytest.mark.parametrize(
+    ("lsn", "why"), [(101, "ordinal 1 has the most WAL, but it is full"), (100, "they will elect a primary")]
+)
+def test_unlock_promises_no_election_that_only_an_unfit_instance_could_win(lsn, why):
+    unfit = replace(member(1, lsn), why_unfit="it is full")
+    assert why in may_unlock(Quorum(0, 3, 1), ME, [unfit])
+    assert may_unlock(Quorum(0, 3, 1), ME, [unfit], frozenset({1})) == Unlock((0,), (1, 2))
+
+
+@pytest.mark.parametrize("first", [[replace(EMPTY, ordinal=0)], []], ids=["empty", "silent"])
+def test_unlock_promotes_the_standby_of_a_single_instance_only_if_that_is_empty(first):
+    record = replace(GENESIS, leading=NEVER, sizes=((1, Epoch(0)),))
+    me, other = (Peer(ordinal, record, position=Position(Epoch(0), 100)) for ordinal in (1, 2))
+    decided = may_unlock(Quorum(1, 1, 0), me, [*first, other])
+    assert decided == Unlock((1, 2), (0,), members=3) if first else "not a voting instance" in decided
 
 
 def test_all_are_back_when_every_other_voting_instance_has_a_record() -> None:

@@ -5,6 +5,7 @@ A schedule is one run. Its seed decides the scenario, the faults, every latency 
 | file | job |
 |---|---|
 | scenarios.py, faults.py | what happens to the cluster, and what must hold afterwards |
+| dead_ends.py, operator.py | failing steps, lost volumes and restores; the command that `ha status` names |
 | ledger.py | the safety checks on every acknowledged write and every promotion |
 | cluster.py, rollout.py | pods, the kubelet, repmgrd's hooks, and the StatefulSet controller |
 | postgres.py, network.py | the models of PostgreSQL, its disk, and HTTP |
@@ -12,5 +13,5 @@ A schedule is one run. Its seed decides the scenario, the faults, every latency 
 | scheduler.py, primitives.py | the clock, and threads that run one at a time |
 | planted_bugs.py | bugs that the simulation must find |
 
-Not simulated: major upgrades, restores, backups, read replicas, the pooler pods, and partial WAL records.
+Not simulated: major upgrades, the backup repository, read replicas, the pooler pods, and partial WAL records.
 """

@@ -53,6 +53,10 @@ class Node:
         self.routes: dict[str, Route] = {}
         self.is_up, self.holds, self.start_at = True, 0, 0.0
         self.lag_s, self.login_s, self.listed_members = 0.0, 0.005, 0
+        self.recovery_s = 0.0
+        """How much longer than usual PostgreSQL needs to start."""
+        self.failing: dict[str, float] = {}
+        """For each step of a procedure, how many more times it fails here."""
         self.replay_bytes = 20 * model.RECORD_BYTES
         """How much WAL is replayed in one step, in which the primary writes one record."""
         self.is_terminating, self.revision, self.uid = False, cluster.revision, 0
@@ -69,6 +73,14 @@ class Node:
         """Whether a fault keeps the agent or its PostgreSQL from running at a useful speed."""
         is_paused = self.agent.is_paused or (self.phase != "exited" and self.postgres.is_paused)
         return is_paused or not self.is_up or self.disk.is_stalled
+
+    def fails(self, step: str) -> bool:
+        """Return whether this step fails now."""
+        if not self.failing.get(step):
+            return False
+        self.failing[step] -= 1
+        Scheduler.active.note("fault", f"{step} fails on {self.name}")
+        return True
 
     def primary_for(self, client: Node) -> model.Postgres | None:
         """Return PostgreSQL if it is a primary and accepts a connection from that node."""
@@ -211,7 +223,12 @@ class Cluster:
             if node.ordinal >= self.members:
                 if node.agent.is_alive:
                     return f"the removed {node.name} still runs"
-            elif node.is_terminating or node.revision != self.revision or node.disk.is_corrupt:
+            elif (
+                node.is_terminating
+                or node.revision != self.revision
+                or node.disk.is_corrupt
+                or node.disk.is_damaged
+            ):
                 return f"{node.name} is not yet replaced or repaired"
             elif node is not primary and not _streams(node, primary):
                 return f"{node.name} does not stream from {primary.name}, or admits no clients"

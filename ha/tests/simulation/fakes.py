@@ -72,6 +72,11 @@ class Session:
     def __init__(self, postgres: Postgres) -> None:
         self.postgres = postgres
 
+    @property
+    def closed(self) -> bool:
+        """Whether the server has closed the connection."""
+        return self.postgres.phase in ("stopping", "exited")
+
     def cursor(self) -> Any:
         """Return the cursor."""
         return nullcontext(self)
@@ -132,11 +137,13 @@ class Server:
         """Start the postmaster."""
         take(0.005, 0.02)
         node, scheduler, agent = self._node, Scheduler.active, self._node.agent
+        if node.fails("start"):
+            raise OSError("Resource temporarily unavailable")
         if node.postgres is not None and node.postgres.phase != "exited":
             raise Violation("two postmasters", node.name)
         if node.disk.wal is None or node.disk.is_rewinding:
             raise Violation("start on unfinished data", node.name)
-        ready_at = scheduler.now + scheduler.random.uniform(0.1, 0.6) + 5 * agent.lag_s
+        ready_at = scheduler.now + scheduler.random.uniform(0.1, 0.6) + 5 * agent.lag_s + node.recovery_s
         node.disk.replayed = max(0, node.disk.replayed - 20 * RECORD_BYTES)
         self.refusal, node.postgres = (
             "",
@@ -197,7 +204,7 @@ class Server:
         postgres = self._log_in(talk, within_s)
         if sql == login_check.MISSING:
             del self._logins[talk]
-            return postgres.phase == "standby", None
+            return postgres.phase == "standby", "todo" if self._node.disk.is_damaged else None
         if sql == progress.PROBE and not postgres.flush(within_s):
             raise QueryFailed("no answer in time", ended=postgres.phase == "exited")
         if sql == progress.PROBE:
@@ -304,7 +311,18 @@ class Volume(Inert):
         assert self.incoming is not None
         self._disk.sync()
         replace_data(self.incoming)
-        self._disk.is_corrupt, self._disk.acknowledged = False, None
+        self._disk.is_corrupt, self._disk.is_damaged, self._disk.acknowledged = False, False, None
+
+    def give_up(self, *_: Any) -> None:
+        """Make this an empty volume."""
+        disk = self._disk
+        disk.wal, disk.vote, disk.acknowledged, disk.is_rewinding, disk.slots_epoch = (
+            None,
+            None,
+            None,
+            False,
+            NEVER,
+        )
 
     def inspect(self) -> LocalData:
         """Describe the data."""
@@ -365,6 +383,8 @@ class Store:
     def write(self, record: Record) -> None:
         """Write and rename the file."""
         self._disk.sync()
+        if here().fails("vote record"):
+            raise OSError("Input/output error")
         self._disk.vote = record
         take(0.0, 0.005)
 
@@ -386,19 +406,51 @@ class ReceiverShutdown:
 
 
 class BacklogReceiver:
-    """Receives WAL in place of the walreceiver."""
+    """Receives WAL in place of the walreceiver, or fetches it from another standby."""
 
-    def __init__(self, _: Any, upstream: Callable[[], Mapping[str, str]]) -> None:
-        self._postgres, self._upstream, self.flushed = here().postgres, _parse_upstream(upstream()), 0
+    def __init__(
+        self,
+        _: Any,
+        upstream: Callable[[], Mapping[str, str]],
+        is_same_history: Callable[[int], bool] | None = None,
+    ) -> None:
+        self._postgres, self._upstream, self.flushed = here().postgres, upstream(), 0
+        self._is_same_history, self._is_stopped = is_same_history, False
 
     def start(self) -> None:
-        """Connect to the primary."""
-        self._postgres.agent_upstream = self._upstream
+        """Connect to the source."""
+        if self._is_same_history is None:
+            self._postgres.agent_upstream = _parse_upstream(self._upstream)
+        else:
+            Scheduler.active.spawn(here().agent, "receiver", self._fetch)
+
+    def _fetch(self) -> None:
+        node = here()
+        source = node.cluster.named(str(upstream_name(self._upstream["primary_conninfo"])))
+        while not self._is_stopped:
+            sleep(0.1)
+            if (
+                source.phase != "standby"
+                or not node.cluster.network.connects(node, source)
+                or node.fails("fetch")
+            ):
+                continue
+            server, wal = source.postgres, source.disk.wal
+            if (
+                self._is_same_history(wal.branch.timeline)
+                and server.phase != "exited"
+                and not self._is_stopped
+            ):
+                if not wal.contains(node.disk.wal):
+                    raise Violation("diverged standby", f"{node.name} fetches {wal} after {node.disk.wal}")
+                node.disk.wal = wal
+                node.cluster.counts["fetches"] += 1
+                return
 
     def stop(self, within_s: float) -> bool:
         """Disconnect, and return whether that is done."""
         postgres = self._postgres
-        postgres.agent_upstream = None
+        postgres.agent_upstream, self._is_stopped = None, True
         postgres.wait(lambda: postgres.link is None, within_s)
         self.flushed = postgres.wal.end
         return postgres.link is None

@@ -31,16 +31,16 @@ from ha.tests.simulation.scheduler import Violation
 
 INERT = """
 Accepted AlterSystem Backups Certificate Databases DerivedParameters History Hosts InstallationState Maintenance
-MajorUpgrade Names Parameters Reaper RoleSecrets TrialStart WorkFolder activate begin_fresh_segment drop_unreached
-ensure_roles find_unreached for_each_pool identity_route keep_wal_level logical_slots partial_record read_table
-register_upstream registry render_config set_aside_data standby_floor
+MajorUpgrade Names Parameters Reaper Restoring RoleSecrets TrialStart WorkFolder activate begin_fresh_segment
+drop_unreached ensure_roles find_unreached for_each_pool identity_route keep_target keep_wal_level logical_slots
+partial_record read_table register_upstream registry render_config set_aside_data standby_floor
 """
 FAKES = """
 Admission BacklogReceiver ChecksumScan DeclaredSource ReceiverShutdown Server Store Volume WriteCheck WriteRate
 """
 PROGRAMS = """
-Clone await_calm await_exit connect_to end_of_wal ensure_slots initialise receivers rewind run send startup_process
-waits_for_disk
+Clone await_calm await_exit checkpoint_source connect_to end_of_wal ensure_slots initialise receivers rewind run send
+startup_process waits_for_disk write_epoch
 """
 REPLACEMENTS: dict[str, Any] = {
     **dict.fromkeys(INERT.split(), Inert),
@@ -68,7 +68,6 @@ REPLACEMENTS: dict[str, Any] = {
     "need": lambda _: Need(1, 1),
     "oldest_segment": lambda settings, primary: programs.connect_to(settings, primary) and 0,
     "serve": network.serve,
-    "write_epoch": lambda session, *_: session.commit(),
 }
 """The replacement for each class and function of the agent, by its name."""
 

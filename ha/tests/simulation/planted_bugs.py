@@ -5,8 +5,15 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from ha.failover.resync import Resync
 from ha.quorum.record import Epoch, Position
 from ha.tests.simulation.fakes import Inert
+
+
+def _without_cancel(*parts: Any) -> Resync:
+    *first, _, scan = parts
+    return Resync(*first, lambda: None, scan)
+
 
 BUGS: dict[str, dict[str, Any]] = {
     # The other instances wait for a winner whose promotion hangs.
@@ -17,4 +24,22 @@ BUGS: dict[str, dict[str, Any]] = {
     "two-switchovers": {"RolloutOrder": Inert},
     # A candidate counts the votes of instances that are ahead of it.
     "lost-write": {"position": lambda *_: Position(Epoch(0), 0)},
+    # An instance whose promotion fails keeps winning.
+    "endless-promotion": {"STAND_BACK_S": (0.0, 0.0)},
+    # No standby fetches the WAL of one that cannot become primary.
+    "no-fetch": {"wal_source": lambda _: None},
+    # Two empty instances wait for each other's vote records.
+    "mutual-wait": {"peers_for_rebuild": lambda now: now.peers(now.everyone)},
+    # A primary beside empty instances stays primary, so `ha unlock` refuses.
+    "empty-witnesses": {"witnesses": lambda _, answers: sum(map(bool, answers.values()))},
+    # A primary that has lost a database stays primary.
+    "damaged-primary": {"DAMAGED_S": math.inf},
+    # A crashed primary finishes its start although it has been replaced.
+    "deposed-start": {"why_superseded": lambda _: None},
+    # pg_rewind goes on after SIGTERM.
+    "deaf-rewind": {"REWIND_GRACE_S": math.inf},
+    # `ha unlock` refuses the standby of a single instance.
+    "non-voting-copy": {"_has_lost_only_voter": lambda *_: False},
+    # A clone goes on during `ha restore`.
+    "deaf-clone": {"Resync": _without_cancel},
 }

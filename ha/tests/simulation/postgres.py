@@ -41,6 +41,7 @@ class Disk:
     is_rewinding: bool = False
     is_standby: bool = True
     is_corrupt: bool = False
+    is_damaged: bool = False
     upstream: tuple[str, int] | None = None
     slots_epoch: int = NEVER
     free_bytes: int = VOLUME_BYTES // 2

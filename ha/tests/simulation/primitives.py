@@ -133,6 +133,10 @@ class Thread:
 
     def start(self) -> None:
         """Start the thread."""
+        if self.name in ("switching-over", "resyncing") and Scheduler.active.task.process.node.fails(
+            "thread"
+        ):
+            raise RuntimeError("can't start new thread")
         self._is_started = True
         Scheduler.active.spawn(Scheduler.active.task.process, self.name, self._run)
 

@@ -29,9 +29,17 @@ class Clone:
     def run(self) -> None:
         """Copy the data into the volume's second directory."""
         source = _copy(self._primary, self._beat, self._unwanted)
+        if here().fails("clone"):
+            raise CommandFailed(["pg_basebackup"], 1, "Input/output error")
         if source.node.disk.slots_epoch != self._epoch:
             raise CommandFailed(["pg_basebackup"], 1, "the replication slot does not exist")
         self._volume.incoming = source.wal
+        # The copy is verified without its source.
+        for _ in range(round(here().cluster.copy_s)):
+            self._beat()
+            sleep(0.25)
+            if why := self._unwanted():
+                raise Abandoned(why)
         here().cluster.counts["clones"] += 1
 
 
@@ -56,11 +64,20 @@ def _copy(member: Member, beat: Callable[[], None], unwanted: Callable[[], str |
     return primary
 
 
-def rewind(settings: Settings, volume: Volume, source: Member, beat: Callable[[], None], fork: Any) -> None:
-    """Run pg_rewind. It fails if it sees no divergence, for which it compares only timeline numbers."""
+def checkpoint_source(settings: Settings, source: Member, *_: Any) -> None:
+    """Run a checkpoint on a primary."""
     connect_to(settings, source)
-    volume.note(rewinding=True)
-    theirs, mine = _copy(source, beat, lambda: None).wal, here().disk.wal
+    if here().fails("checkpoint"):
+        raise psycopg2.OperationalError("checkpoint request failed")
+
+
+def rewind(
+    settings: Settings, volume: Volume, source: Member, beat: Callable[[], None], _: Any, unwanted: Any
+) -> None:
+    """Run pg_rewind. It fails if it sees no divergence, for which it compares only timeline numbers."""
+    theirs, mine = _copy(source, beat, unwanted).wal, here().disk.wal
+    if here().fails("rewind"):
+        raise CommandFailed(["pg_rewind"], 1, "could not find previous WAL record")
     if theirs.contains(mine) or theirs.branch.timeline == mine.branch.timeline:
         raise CommandFailed(["pg_rewind"], 0, "no rewind required")
     replace_data(theirs)
@@ -87,7 +104,7 @@ def run(command: Sequence[str], **_: Any) -> str:
     assert "promote" in command, f"the simulation lacks the command {command}"
     take(0.05, 0.2)
     postgres = here().postgres
-    if postgres.phase == "standby":
+    if postgres.phase == "standby" and not here().fails("promote"):
         postgres.promote_at = postgres.promote_at or Scheduler.active.now + 0.05
         if command[0] == "pg_ctl" or postgres.wait(lambda: postgres.phase == "primary", 30):
             return ""
@@ -97,8 +114,17 @@ def run(command: Sequence[str], **_: Any) -> str:
 def ensure_slots(session: Session, settings: Settings, epoch: Epoch) -> None:
     """Create the replication slots of an epoch."""
     if here().disk.slots_epoch != epoch:
+        if here().fails("slots"):
+            raise psycopg2.OperationalError("all replication slots are in use")
         here().disk.sync()
         here().disk.slots_epoch = epoch
+
+
+def write_epoch(session: Session, *_: Any) -> None:
+    """Insert the epoch's row."""
+    if here().fails("epoch row"):
+        raise psycopg2.ProgrammingError('relation "kube_flask.epochs" does not exist')
+    session.commit()
 
 
 def end_of_wal(*_: Any) -> tuple[int, int]:

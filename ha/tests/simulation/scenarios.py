@@ -12,7 +12,7 @@ from random import Random
 from ha.failover.unlock import decide_unlock
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.vote_record import quorum_of
-from ha.tests.simulation import faults
+from ha.tests.simulation import dead_ends, faults
 from ha.tests.simulation.cluster import FAST, SETTINGS, Cluster, Node
 from ha.tests.simulation.faults import LOSSES, OUTAGES, PLANNED, SLOWNESS, Fault
 from ha.tests.simulation.patches import replaced
@@ -41,9 +41,14 @@ class Schedule:
         self.scheduler, self.random = Scheduler(seed), Random(f"scenario {seed}")
         random = self.random
         self.scenario = random.choices(list(SCENARIOS), list(SCENARIOS.values()))[0]
+        if seed % DEAD_END_EVERY == DEAD_END_EVERY - 1:
+            self.scenario = random.choices(list(DEAD_ENDS), list(DEAD_ENDS.values()))[0]
+        settings = random.choice((SETTINGS, SETTINGS, FAST))
         self.cluster = Cluster(
-            random.choice((SETTINGS, SETTINGS, FAST)),
-            1 if self.scenario is growth else random.choice((3, 3, 3, 5)),
+            dead_ends.with_backups(settings) if self.scenario is dead_ends.restore_in_place else settings,
+            1
+            if self.scenario in (growth, dead_ends.first_volume_lost_in_growth)
+            else random.choice((3, 3, 3, 5)),
             has_repmgrd=random.random() < 0.7,
             copy_s=random.choice((1.0, 2.0, 12.0)),
         )
@@ -137,11 +142,15 @@ class Schedule:
         if not self.scheduler.poll(has_new_primary, within_s, 0.25):
             raise Violation("no new primary", f"after {within_s:.0f} s")
 
+    def await_faults(self) -> None:
+        """Wait until all that `start` and `inject` have begun has ended."""
+        if not self.scheduler.poll(lambda: not self._running, 600, 0.25):
+            raise Violation("wait without an end", f"the rollout is stuck: {self.cluster.why_unhealthy()}")
+
     def heal(self, steady_s: float = STEADY_S) -> None:
         """Wait until all faults have ended, and then until the cluster has been healthy for a while."""
         scheduler, cluster = self.scheduler, self.cluster
-        if not scheduler.poll(lambda: not self._running, 600, 0.25):
-            raise Violation("wait without an end", f"the rollout is stuck: {cluster.why_unhealthy()}")
+        self.await_faults()
         deadline = scheduler.now + HEALS_S
         while why := cluster.why_unhealthy() or scheduler.poll(cluster.why_unhealthy, steady_s, 0.25):
             if scheduler.now > deadline:
@@ -309,6 +318,18 @@ SCENARIOS: dict[Callable[[Schedule], None], int] = {
     unlock: 2,
 }
 """The share of each scenario, in percent."""
+DEAD_ENDS: dict[Callable[[Schedule], None], int] = {
+    dead_ends.step_fails: 35,
+    dead_ends.volumes_lost: 20,
+    dead_ends.most_wal_on_unfit_standby: 15,
+    dead_ends.restore_in_place: 10,
+    dead_ends.primary_resumes_during_election: 7,
+    dead_ends.primary_loses_database: 5,
+    dead_ends.first_volume_lost_in_growth: 4,
+    dead_ends.pod_deleted_during_rewind: 4,
+}
+DEAD_END_EVERY = 4
+"""Every fourth seed draws from DEAD_ENDS instead."""
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ from itertools import count, islice
 
 import pytest
 
-from ha.tests.simulation import scenarios
+from ha.tests.simulation import dead_ends, scenarios
 from ha.tests.simulation.patches import simulated_edge
 from ha.tests.simulation.planted_bugs import BUGS
 from ha.tests.simulation.scheduler import Violation
@@ -17,6 +17,20 @@ PLANTED = [
     ("slow-is-dead", scenarios.slow_but_healthy, 145, "slow taken for dead"),
     ("two-switchovers", scenarios.rollout, 76, "not one switchover"),
     pytest.param("lost-write", scenarios.primary_fails, 0, "lost write", marks=pytest.mark.deep),
+    *(
+        pytest.param(*row, marks=pytest.mark.deep)
+        for row in (
+            ("endless-promotion", dead_ends.step_fails, 0, "needs an operator"),
+            ("no-fetch", dead_ends.most_wal_on_unfit_standby, 0, "needs an operator"),
+            ("mutual-wait", dead_ends.volumes_lost, 0, "does not heal"),
+            ("empty-witnesses", dead_ends.volumes_lost, 0, "dead end"),
+            ("damaged-primary", dead_ends.primary_loses_database, 0, "no new primary"),
+            ("deposed-start", dead_ends.primary_resumes_during_election, 0, "not fenced"),
+            ("deaf-rewind", dead_ends.pod_deleted_during_rewind, 0, "wait without an end"),
+            ("non-voting-copy", dead_ends.first_volume_lost_in_growth, 0, "dead end"),
+            ("deaf-clone", dead_ends.restore_in_place, 0, "restore refused"),
+        )
+    ),
 ]
 """Each bug, the scenario that finds it, a seed from which the search is short, and the check that fails."""
 
@@ -26,18 +40,19 @@ def run(seed, bug=None):
         return scenarios.simulate(seed)
 
 
-def seeds_of(scenario, first=0):
-    """Yield the scenario's seeds with up to three instances, which cost a third as much as five."""
+def seeds_of(scenario, first=0, members=range(4)):
+    """Yield the scenario's seeds, by default with up to three instances, which cost a third as much as five."""
     schedules = ((seed, scenarios.Schedule(seed)) for seed in count(first))
-    return (seed for seed, one in schedules if one.scenario is scenario and one.cluster.members <= 3)
+    return (seed for seed, one in schedules if one.scenario is scenario and one.cluster.members in members)
 
 
 def first_failure(bug, scenario, first):
-    outcomes = (run(seed, bug) for seed in islice(seeds_of(scenario, first), 100))
+    seeds = seeds_of(scenario, first, (5,) if bug == "mutual-wait" else range(4))
+    outcomes = (run(seed, bug) for seed in islice(seeds, 100))
     return next(outcome for outcome in outcomes if outcome.check)
 
 
-@pytest.mark.parametrize("scenario", scenarios.SCENARIOS)
+@pytest.mark.parametrize("scenario", [*scenarios.SCENARIOS, *scenarios.DEAD_ENDS])
 def test_each_scenario_passes(scenario):
     outcome = run(next(seeds_of(scenario)))
     assert not outcome.check, outcome.report()

@@ -8,10 +8,11 @@ from dataclasses import replace
 import pytest
 
 from ha.base.settings import Member
-from ha.commands.status import current_settings, find_problems
+from ha.commands.status import find_problems
 from ha.tests.simulation import fakes, scenarios
 from ha.tests.simulation.cluster import Node
 from ha.tests.simulation.network import here
+from ha.tests.simulation.operator import statuses
 from ha.tests.simulation.patches import simulated_edge
 from ha.tests.simulation.rollout import roll_out
 
@@ -32,14 +33,7 @@ def simulate(monkeypatch, scenario, seed, **planted):
 
 def problems(cluster):
     """Return what `ha status` prints in the first pod."""
-
-    def status(name):
-        answer = cluster.named(name).request("GET /status")
-        return answer.body if answer else {"name": name, "error": "no answer"}
-
-    settings = cluster.nodes[0].settings
-    current = current_settings(settings, [status(one.name) for one in settings.instances])
-    return " ".join(find_problems([status(one.name) for one in current.instances], []))
+    return " ".join(find_problems(statuses(cluster), []))
 
 
 def start_with(monkeypatch, change):

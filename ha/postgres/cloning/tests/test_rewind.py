@@ -3,29 +3,21 @@
 from __future__ import annotations
 
 import threading
+import time
 from contextlib import nullcontext
 from pathlib import Path
 
+import psycopg2.extensions
 import pytest
 
 from ha.base.process import CommandFailed
 from ha.pgpool.tests.test_servers import SETTINGS
-from ha.postgres.cloning.rewind import preserved_wal, rewind
+from ha.postgres.cloning.clone import Abandoned
+from ha.postgres.cloning.rewind import checkpoint_source, preserved_wal, rewind
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
-
-
-class Primary:
-    """A fake connection to the primary that accepts only CHECKPOINT."""
-
-    def cursor(self) -> Primary:
-        return self
-
-    def execute(self, statement: str) -> None:
-        assert statement == "CHECKPOINT"
-
-    def close(self) -> None: ...
+from ha.tests.local_postgres import local_postgres
 
 
 def control(checkpoint):
@@ -62,22 +54,32 @@ FORK = SEGMENT_BYTES * 3 + 100
 def test_a_rewind_fails_if_it_leaves_diverged_wal(
     monkeypatch: pytest.MonkeyPatch, volume: Volume, output: str, fails: bool
 ) -> None:
-    monkeypatch.setattr("ha.postgres.cloning.rewind.connect_to", lambda *_, **__: Primary())
     monkeypatch.setattr("ha.postgres.cloning.rewind.run_copy", lambda *_, **__: output)
     with pytest.raises(CommandFailed, match=output) if fails else nullcontext():
         rewind(SETTINGS, volume, SETTINGS.members[0], lambda: None, FORK)
-    assert not volume.whole
 
 
-def test_the_agent_stays_alive_while_a_rewind_waits_for_the_primarys_checkpoint(
-    monkeypatch: pytest.MonkeyPatch, volume: Volume
-) -> None:
-    beaten, waited = threading.Event(), []
-    monkeypatch.setattr(Primary, "execute", lambda *_: waited.append(beaten.wait(30)))
-    monkeypatch.setattr("ha.postgres.cloning.rewind.connect_to", lambda *_, **__: Primary())
-    monkeypatch.setattr("ha.postgres.cloning.rewind.run_copy", lambda *_, **__: "")
-    rewind(SETTINGS, volume, SETTINGS.members[0], beaten.set)
-    assert waited == [True]
+@pytest.fixture(scope="module")
+def postgres(new_database):
+    with local_postgres(new_database) as found:
+        yield found
+
+
+@pytest.mark.parametrize("why", [None, "the pod is terminating"])
+def test_the_wait_for_the_primarys_checkpoint_has_heartbeats_and_can_be_abandoned(monkeypatch, postgres, why):
+    session, beaten = postgres.connect(), threading.Event()
+
+    class Slow(psycopg2.extensions.cursor):
+        def execute(self, _):
+            assert beaten.wait(30)
+            super().execute(f"SELECT pg_sleep({30 if why else 0})")
+
+    session.cursor_factory = Slow
+    monkeypatch.setattr("ha.postgres.cloning.rewind.connect_to", lambda *_, **__: session)
+    began = time.monotonic()
+    with pytest.raises(Abandoned, match=why) if why else nullcontext():
+        checkpoint_source(SETTINGS, SETTINGS.members[0], beaten.set, lambda: why)
+    assert time.monotonic() - began < 30
 
 
 def test_a_rewind_keeps_the_wal_from_before_the_fork(volume: Volume) -> None:
@@ -120,7 +122,6 @@ def test_only_segments_that_pg_rewind_does_not_read_are_set_aside(
     for file in files.values():
         file.write_text("local")
     monkeypatch.setattr("ha.postgres.cloning.rewind.read_control", lambda _: control(checkpoint))
-    monkeypatch.setattr("ha.postgres.cloning.rewind.connect_to", lambda *_, **__: Primary())
     monkeypatch.setattr("ha.postgres.cloning.rewind.run_copy", run)
     monkeypatch.setattr(volume, "disk_space", lambda: DiskSpace(free_mb * MB, 10000 * MB))
     rewind(SETTINGS, volume, SETTINGS.members[0], lambda: None, FORK)

@@ -95,6 +95,13 @@ def test_nothing_is_received_from_another_history(
         receiver(tmp_path, timeline, end)._plan(cursor)
 
 
+def test_nothing_is_fetched_from_a_standby_that_has_moved_on_to_a_newer_timeline(tmp_path: Path) -> None:
+    standby = LocalStandby(tmp_path, "42", 1, FORK, lambda: 0, Mock())
+    cursor = Mock(fetchone=Mock(side_effect=[("42", 2), ("", "1\t0/50003E8\tno reason")]))
+    with pytest.raises(OtherHistory, match="no longer continues"):
+        BacklogReceiver(standby, dict, lambda timeline: timeline == 1)._plan(cursor)
+
+
 def test_a_write_under_way_delays_the_stop_and_is_not_acknowledged_before_it_is_flushed(
     tmp_path: Path,
 ) -> None:
