@@ -47,6 +47,7 @@ NAMED = {
     "restart-with-unarchived-wal": "outage:all:2 write:burst restart",
     "takeover-with-unarchived-wal": "failover outage:active:3 write:burst takeover:dead",
     "switch-back-after-a-failover": "switch failover switch failover",
+    "takeover-just-after-a-switch": "upgrade takeover:dead switch takeover:dead",
 }
 
 

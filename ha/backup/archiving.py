@@ -180,6 +180,14 @@ class Archiving:
         return ArchivePosition(lineage, term, archived) if lineage and term and archived else None
 
     @property
+    def reported(self) -> Segment | None:
+        """The archive's end for the status. A new primary reports none, because its lineage may be another one."""
+        epoch, position = self._voter.leads, self.position
+        if epoch is None:
+            return self.archived
+        return position.archived if position and position.term.epoch == epoch else None
+
+    @property
     def backlog(self) -> int:
         """The number of segments that are waiting to be archived."""
         return self._waiting(self._seen) if self.term and not self._is_lost else 0
@@ -205,7 +213,8 @@ class Archiving:
     def tick(self) -> None:
         """Have PostgreSQL keep its WAL, and archive what is due; back off after a failure."""
         self._keep_wal()
-        if time.monotonic() < self._not_before:
+        # Notice the end of a term during a back-off too: after a restore, the next one may have the same epoch.
+        if time.monotonic() < self._not_before and self._voter.leads is not None:
             return
         try:
             self.run_once()
@@ -263,6 +272,9 @@ class Archiving:
         primary = primary_of(self._answers())
         if primary is not None and (segment := segment_named(primary.archived)):
             self.archived = segment
+        elif not self._wal.exists():
+            # The data was given up for a restore or a standby site's copy, which has another archive.
+            self.archived = None
 
     def _window(self) -> int:
         """Return how many segments may be uploaded at once. Any voting instance may have to continue the archive."""

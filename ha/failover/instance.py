@@ -157,7 +157,7 @@ class Instance:
         """Return this instance's current status, as other agents see it."""
         voter, sampled = self.voter, self.actions.status()
         leads = voter.leads if self.actions.primary else None
-        archived = self.backups.archiving.archived
+        archived = self.backups.archiving.reported
         if leads is not None and sampled.role != "primary":
             # A slow status query is no failure: standbys judge the primary by its replication progress.
             sampled = replace(sampled, role="primary", note="PostgreSQL runs as primary but responds slowly")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import shutil
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -299,6 +300,32 @@ def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary)
     assert primary.kept == "wal_keep_size = '256MB'"
     assert primary.archiving.broken
     assert primary.archiving.backlog == 0
+
+
+def test_a_new_primary_does_not_report_the_archive_of_its_earlier_data(primary):
+    primary.archiving.archived = Segment(9, 2)
+    primary.lead()
+    assert primary.archiving.reported is None
+    primary.archiving.run_once()
+    assert primary.archiving.reported == Segment(1, 1)
+    primary.voter.leads = None
+    shutil.rmtree(primary.wal)
+    primary.archiving.run_once()
+    assert primary.archiving.reported is None
+
+
+def test_a_term_ends_also_during_the_back_off_after_a_failed_upload(primary):
+    primary.lead()
+    primary.confirm(6 * SEGMENT_BYTES)
+    primary.archiving.run_once()
+    primary.tool.is_away = True
+    primary.confirm(7 * SEGMENT_BYTES)
+    (primary.wal / Segment(6, 2).name).touch()
+    primary.archiving.tick()
+    assert primary.archiving.error
+    primary.voter.leads = None
+    primary.archiving.tick()
+    assert (primary.archiving.term, primary.archiving.lineage) == (None, "")
 
 
 def test_a_former_primary_forgets_its_stanza(primary: Primary) -> None:
