@@ -131,8 +131,9 @@ def _owners(world: World) -> dict[str, Database]:
 
 def _check_copies(world: World) -> None:
     """Require that each copy has written only into lineages of its own, and that nobody else uses those."""
-    owners = _owners(world)
-    for write in bucket.writes():
+    # The log grows meanwhile, so read the owners last.
+    writes, owners = bucket.writes(), _owners(world)
+    for write in writes:
         writer, lineage = _writer(world, write), re.search(LINEAGE, write.path)
         owner = owners[lineage[0]] if lineage and not write.path.startswith("sites/") else world.production
         if writer is not owner:
