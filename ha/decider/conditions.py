@@ -356,7 +356,7 @@ def why_distrust_repmgrd(now: Snapshot) -> str | None:
     if now.observation.state is not PrimaryState.DOWN and would_lose(
         now.quorum, now.me.following, now.voters
     ):
-        return "too few instances respond, or one of them sees a healthy primary"
+        return "too few instances can vote, or one of them sees a healthy primary"
     if is_volume_full(now):
         return "the volume of this instance is full"
     if now.me.promotion_error or now.me.lacks_initial_data:

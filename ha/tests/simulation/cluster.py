@@ -182,6 +182,8 @@ class Cluster:
         self.counts: Counter[str] = Counter()
         self.unknown_transitions: list[str] = []
         self.was_impaired = False
+        self.verify_s = copy_s / 4
+        """How long the verification of a finished clone takes."""
         self.all_nodes = [Node(self, ordinal) for ordinal in range(MAX_VOTERS)]
         self._by_name = {node.name: node for node in self.all_nodes}
         Scheduler.active.call_in(0.01, self._step)

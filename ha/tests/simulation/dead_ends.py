@@ -130,11 +130,14 @@ def primary_resumes_during_election(schedule: Schedule) -> None:
         node.recovery_s = 1.5
         node.postgres.exit("SIGKILL")
     scheduler.block(schedule.random.uniform(0.3, 1.0))
-    old.recovery_s = 12.0
+    old.recovery_s = 20.0
     old.postgres.exit("SIGKILL")
-    schedule.await_new_primary(30.0)
+    # A vote would stop it too, so the requests get lost.
+    scheduler.poll(lambda: old.phase == "starting", 6.0, 0.02)
+    schedule.inject(faults.isolate, lambda: old, lambda: schedule.await_new_primary(30.0))
+    schedule.await_faults()
     old.recovery_s = 0.0
-    if cluster.primary is not old and scheduler.poll(lambda: old.phase == "primary", 12.0, 0.02):
+    if scheduler.poll(lambda: old.phase == "primary", 20.0, 0.02):
         raise Violation("not fenced", f"the deposed {old.name} has started as primary")
 
 
@@ -154,17 +157,16 @@ def restore_in_place(schedule: Schedule) -> None:
     """`ha restore` arrives during a clone or a switchover."""
     cluster, random, scheduler = schedule.cluster, schedule.random, schedule.scheduler
     if random.random() < 0.7:
-        cluster.copy_s, node = random.choice((cluster.copy_s, 240.0)), schedule.standby()()
-        is_long = cluster.copy_s > 100
+        cluster.verify_s, node = 120.0, schedule.standby()()
         _wipe(node)
         node.holds -= 1
         scheduler.poll(lambda: node.disk.vote, 30)
-        scheduler.block(random.uniform(0, 3.0 if is_long else 1.3 * cluster.copy_s))
+        scheduler.block(random.uniform(0, 3 * cluster.copy_s))
     else:
         schedule.inject(faults.request_switchover, schedule.primary, schedule.for_s(0))
         scheduler.block(random.uniform(0, 3))
     _send_step(schedule, cluster.nodes, {"step": "stop"})
-    cluster.copy_s = 2.0
+    cluster.verify_s = 0.5
     cluster.ledger.allow_loss()
     cluster.ledger.promotions.clear()
     for nodes in (cluster.nodes[1:], cluster.nodes[:1]):

@@ -35,7 +35,7 @@ class Clone:
             raise CommandFailed(["pg_basebackup"], 1, "the replication slot does not exist")
         self._volume.incoming = source.wal
         # The copy is verified without its source.
-        for _ in range(round(here().cluster.copy_s)):
+        for _ in range(round(4 * here().cluster.verify_s)):
             self._beat()
             sleep(0.25)
             if why := self._unwanted():
