@@ -1,5 +1,6 @@
 """The primary and a standby fail. The last instance stays a standby until either returns or `ha unlock` is run."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -60,10 +61,12 @@ def test_ha_unlock_promotes_the_last_instance(
             live.heal(fault)
         live.wait_steady(DEADLINES.healthy)
         assert live.wait_healthy() == []
-    # The former primary cannot know whether its last WAL was acknowledged.
+    # The former primary streams if it had sent all its WAL. Otherwise it cannot know whether the rest was acknowledged.
+    rejoined = re.search(rf"decision follow {left}, .*: (\w+)", kubectl("logs", old, "--container=postgres"))
+    has_diverged = rejoined[1] != "STREAM"
     eventually(
         lambda: status(kubectl, left)["warnings"],
-        lambda warnings: any(f"{old} has set aside pgdata.before" in one for one in warnings),
+        lambda warnings: any(f"{old} has set aside pgdata.before" in one for one in warnings) == has_diverged,
         within=DEADLINES.served,
     )
     kubectl("exec", left, "--container=postgres", "--", "ha", "restore", "--done")
