@@ -105,6 +105,8 @@ class Deployment:
                 "correct the problems above, and run the same command again",
                 has_explained=True,
             )
+        for note in preflight.suggestions(facts, self.platform):
+            shell.announce(status.paragraph(note))
         self.wanted = preflight.applicable(facts, self.platform, self.wanted)
         nodes = preflight.eligible_nodes(facts.nodes or (), self.platform.postgres.pods)
         self.node_architectures = {node["status"]["nodeInfo"]["architecture"] for node in nodes}

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from cluster.install import deleted_secrets, immutable, objects, ownership
+from cluster.install import deleted_secrets, immutable, objects, ownership, poolers
 from cluster.install.objects import Key, Object
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.diagnosis import Problem
 from synth.settings import Pods, Settings, Toleration
 
-__all__ = ["Facts", "applicable", "eligible_nodes", "inspect", "problems"]
+__all__ = ["Facts", "applicable", "eligible_nodes", "inspect", "problems", "suggestions"]
 
 OLDEST, NEWEST = 33, 37
 """The minor versions of Kubernetes that the manual names."""
@@ -80,6 +80,8 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         *immutable.problems(applied, own),
         *map(deleted_secrets.problem, facts.deleted),
         _nodes(facts.nodes, settings),
+        poolers.node_local_problem(settings, _minor(facts.version), _pooler_nodes(facts, settings)),
+        *poolers.changed_addresses(settings, own),
         *(_storage(facts, one) for one in applied if objects.key(one) not in facts.live),
         *(_missing(one, settings, facts, kubectl) for one in absent),
         *map(_skipped, gone),
@@ -89,6 +91,16 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
     if unknown := " and ".join(name for name, items in lists.items() if items is None):
         found.append(Problem(f"not checked, for lack of permission: {unknown}", "", is_note=True))
     return list(dict.fromkeys(filter(None, found)))
+
+
+def suggestions(facts: Facts, settings: Settings) -> list[Problem]:
+    """Return notes on settings that would suit this cluster."""
+    found = poolers.suggestion(settings, _minor(facts.version), _pooler_nodes(facts, settings))
+    return [found] if found else []
+
+
+def _pooler_nodes(facts: Facts, settings: Settings) -> int | None:
+    return None if facts.nodes is None else len(eligible_nodes(facts.nodes, settings.pgpool.pods))
 
 
 def eligible_nodes(nodes: Iterable[Object], pods: Pods) -> list[Object]:
@@ -109,12 +121,16 @@ def _tolerates(one: Toleration, taint: Mapping[str, str]) -> bool:
     return one.key in ("", taint["key"]) and one.effect in ("", taint["effect"]) and has_value
 
 
+def _minor(version: str) -> int | None:
+    return int(found[1]) if (found := re.match(r"v1\.(\d+)", version)) else None
+
+
 def _version(version: str) -> Problem | None:
-    found = re.match(r"v1\.(\d+)", version)
+    minor = _minor(version)
     what = f"the cluster runs Kubernetes {version}, and kube-flask supports 1.{OLDEST} to 1.{NEWEST}"
-    if found and int(found[1]) < OLDEST:
+    if minor and minor < OLDEST:
         return Problem(what, "upgrade the cluster")
-    return None if found and int(found[1]) <= NEWEST else Problem(what, "", is_note=True)
+    return None if minor and minor <= NEWEST else Problem(what, "", is_note=True)
 
 
 def _rights(facts: Facts, wanted: Sequence[Object]) -> Problem | None:

@@ -6,7 +6,7 @@ import shlex
 from rich.console import Console
 
 from cluster.kubectl import Kubectl, KubectlError
-from cluster.operations import inventory
+from cluster.operations import inventory, remote_clients
 from cluster.operations.diagnosis import KINDS, Problem, diagnose
 from cluster.operations.held_rollout import held_rollouts
 from cluster.operations.installation import STATEFUL_SET, Installation
@@ -33,14 +33,15 @@ def show(installation: Installation, shell: Shell, console: Console) -> int:
 
 
 def problems(installation: Installation, shell: Shell) -> list[Problem]:
-    """Return where a rollout waits, which objects are missing, and why pods do not start. Raises StepFailed."""
+    """Return held rollouts, missing objects, unprotected clients, and why pods do not start. Raises StepFailed."""
     kubectl = installation.kubectl(shell, log_output=False)
     with as_step_failure(installation.cluster):
         absent = inventory.check(installation, kubectl)
         instances = kubectl.get("statefulsets,pods", installation.selector(STATEFUL_SET))["items"]
     command = shlex.join(["kubectl", *installation.program[1:], "-n", installation.namespace])
+    remote = remote_clients.check(installation, kubectl)
     # The command that corrects a failed start comes last, where the user looks for it.
-    return [*held_rollouts(instances, command), *absent, *start_problems(installation, shell)]
+    return [*held_rollouts(instances, command), *absent, *remote, *start_problems(installation, shell)]
 
 
 def start_problems(installation: Installation, shell: Shell) -> list[Problem]:

@@ -38,6 +38,8 @@ class Hosts:
 
     preferred: str = ""
     fallback: str = ""
+    addresses: tuple[tuple[str, str], ...] = ()
+    """Each host whose cluster IP the settings fix, with that address."""
 
 
 @dataclass(frozen=True)
@@ -132,7 +134,8 @@ def _keys(own: Mapping[str, str], shared: Mapping[str, str]) -> Mapping[str, str
 
 def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role]:
     shared = secrets.get("keys", {})
-    hosts = Hosts(shared.get("host", ""), secrets.get("fallback_host", ""))
+    addresses = tuple(_texts(secrets.get("addresses", {})).items())
+    hosts = Hosts(shared.get("host", ""), secrets.get("fallback_host", ""), addresses)
     return {
         name: Role(
             secret=one.get("secret", ""),

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 
 from ha.base.credentials import decoded
 from ha.base.settings import Secrets, SettingsError
-from ha.databases.client_host import ClientHost
+from ha.databases.client_host import ClientHost, with_hostaddr
 from ha.databases.declared import Role
 from ha.net.kubernetes import ApiError, KubernetesApi
 
@@ -122,7 +122,8 @@ class RoleSecrets:
     def _keys(self, role: Role, values: Mapping[str, bytes]) -> Mapping[str, str]:
         """Return the role's key templates with the host name that its Secret should have now."""
         host = self.host.choose(role.hosts, values.get("host", b"").decode(errors="replace"))
-        return {key: text.replace(role.hosts.preferred, host) for key, text in role.keys.items()}
+        keys = with_hostaddr(role.keys, self.host.addresses(role.hosts, self.api))
+        return {key: text.replace(role.hosts.preferred, host) for key, text in keys.items()}
 
 
 def outdated(keys: Mapping[str, str], values: Mapping[str, bytes], password: str) -> dict[str, str]:

@@ -58,6 +58,10 @@ class KubernetesApi:
         """Return the data of a ConfigMap of this namespace."""
         return self._call("GET", f"configmaps/{name}").get("data") or {}
 
+    def cluster_ip(self, service: str) -> str:
+        """Return the cluster IP of a Service of this namespace."""
+        return str(self._call("GET", f"services/{service}")["spec"].get("clusterIP", ""))
+
     def endpoints(self, service: str) -> dict[str, Any]:
         """Return a Service's Endpoints. EndpointSlices have generated names, to which a Role cannot be limited."""
         return self._call("GET", f"endpoints/{service}")

@@ -36,6 +36,7 @@ def agent_pod(
     name: str = "",
     data: Sequence[k8s.VolumeMount] = (),
     extra: Sequence[k8s.Volume] = (),
+    lifecycle: k8s.Lifecycle | None = None,
     **more: Any,
 ) -> k8s.PodTemplateSpec:
     """Return the template of a pod in which an agent runs PostgreSQL or the pooler.
@@ -48,6 +49,7 @@ def agent_pod(
         image=settings.image(component),
         image_pull_policy=settings.images.pulled,
         env=[POD_NAME],
+        lifecycle=lifecycle,
         ports=[k8s.ContainerPort(name=name, container_port=port) for name, port in ports.items()],
         resources=container_resources(resources),
         security_context=CONTAINER_SECURITY_CONTEXT,

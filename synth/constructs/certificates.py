@@ -46,7 +46,8 @@ def names(settings: Settings) -> list[str]:
         for service in ("postgres", "postgres-reader")
         for suffix in suffixes
     ]
-    services = [f"{settings.named(service)}{suffix}" for service in SERVICES for suffix in suffixes]
+    short = filter(None, (*map(settings.named, SERVICES), settings.pgpool.extra_service))
+    services = [f"{service}{suffix}" for service in short for suffix in suffixes]
     return list(dict.fromkeys([*services, *pods, *settings.tls.names]))
 
 

@@ -10,10 +10,16 @@ from synth.constructs.agent_pod import agent_pod
 from synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
 from synth.constructs.headless_service import add_headless_service
 from synth.constructs.metadata import object_metadata, selector, selector_labels
+from synth.constructs.parts import as_usage_error
 from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
-from synth.constructs.pooler_services import HEADLESS_SERVICE, READ_ONLY_SERVICE, READ_WRITE_SERVICE
+from synth.constructs.pooler_services import (
+    HEADLESS_SERVICE,
+    READ_ONLY_SERVICE,
+    READ_WRITE_SERVICE,
+    check_extra_service,
+)
 from synth.constructs.rbac import add_agent_service_account
-from synth.constructs.scheduling import anti_affinity, zone_spread
+from synth.constructs.scheduling import anti_affinity, beside, node_spread, zone_spread
 from synth.constructs.values import named_port
 from synth.settings import Settings
 from synth.settings.ports import POOL_PORTS, PORT
@@ -50,7 +56,7 @@ def add_pgpool(chart: Construct, settings: Settings) -> None:
         chart,
         "writing",
         metadata=object_metadata(settings, READ_WRITE_SERVICE, NAME),
-        spec=_read_write_service(settings),
+        spec=_client_service(settings, _client_ports(), settings.pgpool.cluster_ip),
     )
     k8s.KubeService(
         chart,
@@ -59,15 +65,34 @@ def add_pgpool(chart: Construct, settings: Settings) -> None:
         spec=_read_only_service(settings),
     )
     _add_external_service(chart, settings)
+    if settings.pgpool.extra_service:
+        _add_extra_service(chart, settings)
     # Pooler pods hold no data, so an unhealthy one must never block a drain.
     add_pod_disruption_budget(chart, settings, NAME, "AlwaysAllow")
     k8s.KubeDeployment(chart, "pools", metadata=object_metadata(settings, NAME), spec=_deployment(settings))
 
 
-def _read_write_service(settings: Settings) -> k8s.ServiceSpec:
-    """Return the Service in the roles' Secrets. Its cluster IP has only ready pods, whatever a DNS cache holds."""
-    pods = selector_labels(NAME, settings.part_of)
-    return k8s.ServiceSpec(type="ClusterIP", selector=pods, ports=_client_ports())
+def _client_service(settings: Settings, ports: list[k8s.ServicePort], address: str = "") -> k8s.ServiceSpec:
+    """Return a Service for clients in the cluster. Its cluster IP has only ready pods, whatever a DNS cache holds."""
+    return k8s.ServiceSpec(
+        type="ClusterIP",
+        cluster_ip=address or None,
+        # `internalTrafficPolicy: Local` would drop the connections of a node that has no ready pooler pod.
+        traffic_distribution="PreferSameNode" if settings.pgpool.node_local else None,
+        selector=selector_labels(NAME, settings.part_of),
+        ports=ports,
+    )
+
+
+def _add_extra_service(chart: Construct, settings: Settings) -> None:
+    """Add the read-write Service once more, under the user's name for it. Raises UsageError."""
+    with as_usage_error():
+        check_extra_service(settings)
+    name, meta = settings.pgpool.extra_service, object_metadata(settings, NAME)
+    meta = k8s.ObjectMeta(
+        name=name, namespace=meta.namespace, labels=meta.labels, annotations=meta.annotations
+    )
+    k8s.KubeService(chart, "extra", metadata=meta, spec=_client_service(settings, _client_ports()))
 
 
 def _client_ports() -> list[k8s.ServicePort]:
@@ -84,7 +109,7 @@ def _read_only_service(settings: Settings) -> k8s.ServiceSpec:
     includes only ready pods.
     """
     port = k8s.ServicePort(name="read", port=PORT, target_port=named_port("read"))
-    return k8s.ServiceSpec(type="ClusterIP", selector=selector_labels(NAME, settings.part_of), ports=[port])
+    return _client_service(settings, [port], settings.pgpool.read_only_cluster_ip)
 
 
 def _add_external_service(chart: Construct, settings: Settings) -> None:
@@ -109,7 +134,19 @@ def _add_external_service(chart: Construct, settings: Settings) -> None:
     k8s.KubeService(chart, "external", metadata=meta, spec=spec)
 
 
+def _placement(settings: Settings) -> tuple[k8s.Affinity, list[k8s.TopologySpreadConstraint]]:
+    """Return the scheduling rules. A node-local pod's replacement prefers the node that has the old pod's clients."""
+    zones = zone_spread(NAME, part_of=settings.part_of)
+    if settings.pgpool.node_local and settings.anti_affinity == "hard":
+        return beside(settings, NAME), [node_spread(settings, NAME, settings.pgpool.replicas), *zones]
+    return anti_affinity(settings, NAME, per_rollout=True), zones
+
+
 def _deployment(settings: Settings) -> k8s.DeploymentSpec:
+    affinity, spread = _placement(settings)
+    # A drain evicts a node-local pod together with its clients, which need their sessions to finish their work.
+    delay_s = settings.pgpool.client_grace_s if settings.pgpool.node_local else 0
+    delay = k8s.Lifecycle(pre_stop=k8s.LifecycleHandler(sleep=k8s.SleepAction(seconds=delay_s)))
     return k8s.DeploymentSpec(
         replicas=settings.pgpool.replicas,
         min_ready_seconds=settings.pgpool.min_ready_s,
@@ -128,9 +165,10 @@ def _deployment(settings: Settings) -> k8s.DeploymentSpec:
             shm_size="64Mi",
             unready_after_s=UNREADY_AFTER_S,
             pods=settings.pgpool.pods,
-            affinity=anti_affinity(settings, NAME, per_rollout=True),
-            spread=zone_spread(NAME, part_of=settings.part_of),
-            grace_s=GRACE_S,
+            affinity=affinity,
+            spread=spread,
+            lifecycle=delay if delay_s else None,
+            grace_s=delay_s + GRACE_S,
             is_stateless=True,
             sysctls=KEEPALIVE,
         ),

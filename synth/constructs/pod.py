@@ -67,6 +67,7 @@ def pod_spec(
     pods: Pods,
     sysctls: Mapping[str, str] | None = None,
     is_stateless: bool = False,
+    host_aliases: Sequence[k8s.HostAlias] = (),
 ) -> k8s.PodSpec:
     """Return the spec of an unprivileged pod with one container and an optional init container.
 
@@ -86,6 +87,7 @@ def pod_spec(
         service_account_name=service_account and settings.named(service_account),
         enable_service_links=False,
         dns_config=DNS_CONFIG,
+        host_aliases=list(host_aliases) or None,
         image_pull_secrets=[k8s.LocalObjectReference(name=pull)] if pull else None,
         restart_policy=restart_policy,
         security_context=pod_security_context(sysctls or {}),

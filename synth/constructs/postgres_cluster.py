@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 from cdk8s import App, Chart
 from cdk8s_plus_33 import ISecret, Secret
@@ -11,13 +12,16 @@ from constructs import Construct
 from synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS
 from synth.constructs import role_secrets
 from synth.constructs.chart_settings import SettingsSource, settings_for_chart
+from synth.constructs.metadata import selector_labels
 from synth.constructs.monitoring import add_monitoring
 from synth.constructs.namespace import add_namespace
 from synth.constructs.network_policies import CLIENT, add_network_policies
 from synth.constructs.parts import AddPart, PartsConstruct, as_usage_error
 from synth.constructs.patches import patch_keys
 from synth.constructs.pgpool import READ_ONLY_SERVICE, add_pgpool
+from synth.constructs.pooler_services import host_aliases
 from synth.constructs.postgres import add_postgres
+from synth.constructs.scheduling import NODE
 from synth.constructs.secret_copies import add_secret_copies
 from synth.constructs.secret_job import add_secret_job
 from synth.constructs.shared_namespace import share_namespace
@@ -102,6 +106,22 @@ class PostgresCluster(PartsConstruct):
     def client_labels(self) -> dict[str, str]:
         """The labels that a pod in this namespace needs to connect with `network.policies: all`."""
         return dict(CLIENT)
+
+    @property
+    def client_affinity(self) -> dict[str, Any]:
+        """A pod's `affinity` that prefers the nodes with a pooler pod, for `pgpool.node_local` on a large cluster."""
+        term = {
+            "labelSelector": {"matchLabels": selector_labels("pgpool", self.settings.part_of)},
+            "namespaces": [self.namespace],
+            "topologyKey": NODE,
+        }
+        preferred = [{"weight": 100, "podAffinityTerm": term}]
+        return {"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}}
+
+    @property
+    def client_host_aliases(self) -> list[dict[str, Any]]:
+        """A pod's `hostAliases`, with which any driver connects without DNS. Empty without `pgpool.cluster_ip`."""
+        return host_aliases(self.settings)
 
     @property
     def libpq_options(self) -> dict[str, str]:

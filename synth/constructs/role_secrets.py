@@ -6,7 +6,12 @@ from typing import Any
 from urllib.parse import urlencode
 
 from synth.client_options import CONNECT_TIMEOUT_S, JDBC_OPTIONS, LIBPQ_OPTIONS
-from synth.constructs.pooler_services import HEADLESS_SERVICE, READ_ONLY_SERVICE, READ_WRITE_SERVICE
+from synth.constructs.pooler_services import (
+    HEADLESS_SERVICE,
+    READ_ONLY_SERVICE,
+    READ_WRITE_SERVICE,
+    fixed_addresses,
+)
 from synth.settings import Settings
 from synth.settings.databases import Login
 from synth.settings.ports import POOLED_PORT, PORT
@@ -95,6 +100,7 @@ def databases_json(settings: Settings) -> dict[str, Any]:
     role_secrets = {
         "keys": key_templates(settings, settings.host(READ_WRITE_SERVICE)),
         "fallback_host": settings.host(HEADLESS_SERVICE) if settings.tls_secret else "",
+        **({"addresses": addresses} if (addresses := fixed_addresses(settings)) else {}),
     }
     return {"databases": databases, "roles": roles, "role_secrets": role_secrets}
 

@@ -1,4 +1,4 @@
-"""Pod anti-affinity and topology spread over zones."""
+"""Pod affinity and anti-affinity, and topology spread over nodes and zones."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from cdk8s_plus_33 import k8s
 from synth.constructs.metadata import selector
 from synth.settings import Settings
 
-__all__ = ["anti_affinity", "zone_spread"]
+__all__ = ["NODE", "anti_affinity", "beside", "node_spread", "zone_spread"]
+
+NODE = "kubernetes.io/hostname"
 
 
 def anti_affinity(settings: Settings, component: str, *, per_rollout: bool = False) -> k8s.Affinity:
@@ -17,7 +19,7 @@ def anti_affinity(settings: Settings, component: str, *, per_rollout: bool = Fal
     """
     term = k8s.PodAffinityTerm(
         label_selector=selector(component, settings.part_of),
-        topology_key="kubernetes.io/hostname",
+        topology_key=NODE,
         match_label_keys=["pod-template-hash"] if per_rollout else None,
     )
     if settings.anti_affinity == "hard":
@@ -26,6 +28,30 @@ def anti_affinity(settings: Settings, component: str, *, per_rollout: bool = Fal
         weighted = k8s.WeightedPodAffinityTerm(weight=100, pod_affinity_term=term)
         rule = k8s.PodAntiAffinity(preferred_during_scheduling_ignored_during_execution=[weighted])
     return k8s.Affinity(pod_anti_affinity=rule)
+
+
+def beside(settings: Settings, component: str) -> k8s.Affinity:
+    """Prefer the nodes that run a pod of the component."""
+    term = k8s.PodAffinityTerm(label_selector=selector(component, settings.part_of), topology_key=NODE)
+    weighted = k8s.WeightedPodAffinityTerm(weight=100, pod_affinity_term=term)
+    return k8s.Affinity(
+        pod_affinity=k8s.PodAffinity(preferred_during_scheduling_ignored_during_execution=[weighted])
+    )
+
+
+def node_spread(settings: Settings, component: str, pods: int) -> k8s.TopologySpreadConstraint:
+    """Allow one pod of a Deployment's revision on each node.
+
+    Unlike anti-affinity, this ignores terminating pods, so a replacement can start beside the pod that it replaces.
+    """
+    return k8s.TopologySpreadConstraint(
+        max_skew=1,
+        min_domains=pods,
+        topology_key=NODE,
+        when_unsatisfiable="DoNotSchedule",
+        label_selector=selector(component, settings.part_of),
+        match_label_keys=["pod-template-hash"],
+    )
 
 
 def zone_spread(

@@ -13,6 +13,7 @@ from synth.constructs.job import add_job
 from synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
 from synth.constructs.pod import SECRETS_DIR, container_resources, pod_spec
 from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
+from synth.constructs.pooler_services import host_aliases
 from synth.constructs.probes import http_probe
 from synth.constructs.role_secrets import first_host
 from synth.constructs.scheduling import anti_affinity, zone_spread
@@ -81,6 +82,8 @@ def _service(settings: Settings) -> k8s.ServiceSpec:
 
 
 def _deployment(settings: Settings) -> k8s.DeploymentSpec:
+    # Settings copied from the original may still have its address, and the original accepts the same password.
+    aliases = [] if settings.restore.lineage or settings.site.name else host_aliases(settings)
     pod = pod_spec(
         settings,
         _server(settings),
@@ -90,6 +93,7 @@ def _deployment(settings: Settings) -> k8s.DeploymentSpec:
         spread=zone_spread(NAME, part_of=settings.part_of),
         grace_s=DRAIN_S + GRACEFUL_S + 10,
         is_stateless=True,
+        host_aliases=[k8s.HostAlias(**one) for one in aliases],
     )
     return k8s.DeploymentSpec(
         replicas=settings.todo.replicas,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from synth.settings import Settings
-from synth.settings.quantity import MEMORY, memory_bytes
+from synth.settings.quantity import MEMORY, memory_bytes, memory_mb
 from synth.settings.sources import OTHER_NAMESPACE, PRESET, PROFILE, SourcedValue
 from synth.settings.timing import PROFILES
 
@@ -24,6 +24,7 @@ SINGLE_INSTANCE = {
 def with_implied_defaults(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:
     """Return the given values, by dotted name, together with the defaults that follow from them."""
     defaults = _timing_of_profile(given) | _free_node_port(given) | _shared_buffers_from_memory(given)
+    defaults |= _pooler_on_each_node(given)
     return _raise_memory_limits(_inherit_for_readers({**defaults, **given, **_single_instance(given)}))
 
 
@@ -40,6 +41,23 @@ def _single_instance(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValu
     return {
         name: SourcedValue(value, nodes.source) for name, value in SINGLE_INSTANCE.items() if name not in own
     }
+
+
+def _pooler_on_each_node(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:
+    """Give node-local poolers one pod for each voting instance, because the cluster has at least that many nodes."""
+    local, nodes = given.get("pgpool.node_local"), given.get("postgres.nodes")
+    if local is None or local.value is not True:
+        return {}
+    pods = given.get("pgpool.replicas") or SourcedValue(5 if nodes and nodes.value == 5 else 3, local.source)
+    found = {"pgpool.replicas": pods}
+    has_memory = any(
+        name.startswith(("postgres.resources.memory", "readers.resources.memory")) for name in given
+    )
+    if isinstance(pods.value, int) and 3 < pods.value <= 10 and not has_memory:
+        # The default limit covers the connections of three pods, and those of each further one need 512 MiB.
+        limit_mb = memory_mb(Settings().postgres.resources.memory_limit) + 512 * (pods.value - 3)
+        found["postgres.resources.memory_limit"] = SourcedValue(f"{limit_mb}Mi", local.source)
+    return found
 
 
 def _timing_of_profile(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:

@@ -331,7 +331,7 @@ class Settings:
     def wanted_children(self) -> int:
         """The number of client connections that one pooler pod needs for `pgpool.clients_per_s`."""
         return derive.num_init_children(
-            self.pgpool.clients_per_s, self.timing.gap_bound_s, self.pgpool.replicas
+            self.pgpool.clients_per_s, self.timing.gap_bound_s, self.pgpool.balanced_replicas
         )
 
     @property

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from dataclasses import field
 from typing import Annotated, Literal
 
@@ -10,9 +11,11 @@ from pydantic import AfterValidator, Strict
 
 from synth.settings.pods import Pods, Resources
 from synth.settings.todo import CLASS
-from synth.settings.value_types import Annotation, IntRange, LabelName, Text, group, require
+from synth.settings.value_types import Annotation, Flag, IntRange, LabelName, Text, group, require
 
 __all__ = ["Pgpool"]
+
+SERVICE_NAME = re.compile(r"[a-z]([-a-z0-9]{0,61}[a-z0-9])?")
 
 
 def _cidr(value: str) -> str:
@@ -24,6 +27,22 @@ def _cidr(value: str) -> str:
     if str(meant) != value:
         raise ValueError(f"is {value!r}; write {meant}")
     return value
+
+
+def _cluster_ip(value: str) -> str:
+    """Accept nothing, or an IP address in the form in which the API server reports it."""
+    if not value:
+        return value
+    try:
+        meant = ipaddress.ip_address(value.partition("%")[0])
+    except ValueError:
+        raise ValueError(f"is {value!r}; write an IP address such as 10.96.0.54") from None
+    if str(meant) != value:
+        raise ValueError(f"is {value!r}; write {meant}")
+    return value
+
+
+ClusterIp = Annotated[str, Strict(), AfterValidator(_cluster_ip)]
 
 
 @group
@@ -76,11 +95,40 @@ class Pgpool:
     """That Service's `externalTrafficPolicy`. With Local, only nodes with a ready pooler pod accept connections, and
     the pods see the clients' addresses.
     """
+    node_local: Flag = False
+    """If true, clients use the pooler pod on their own node, so that no other node's failure hangs their connections.
+    Set `replicas` to the number of nodes; its default becomes `postgres.nodes`. Needs Kubernetes 1.34.
+    """
+    client_grace_s: Annotated[int, IntRange(1, 3600, "seconds")] = 30
+    """With `node_local`, how long a terminating pooler pod keeps its sessions before it starts to drain them.
+    Use your applications' longest `terminationGracePeriodSeconds`.
+    """
+    cluster_ip: ClusterIp = ""
+    """A fixed cluster IP for `pgpool-rw`, with which clients connect without DNS. An existing Service must keep the
+    address that it has.
+    """
+    read_only_cluster_ip: ClusterIp = ""
+    """The same for `pgpool-ro`."""
+    extra_service: Annotated[
+        str, Text(SERVICE_NAME, "a Service's name, such as shop-postgresql-ha-pgpool", optional=True)
+    ] = ""
+    """The name of one more Service like `pgpool-rw`, for applications that keep their host name. It gets no prefix."""
 
     def __post_init__(self) -> None:
         for one in ("source_ranges", "load_balancer_class"):
             why = f"has no effect while service_type is {self.service_type}; set LoadBalancer, or remove this"
             require(self.service_type == "LoadBalancer" or not getattr(self, one), one, why)
+        why = "has no effect without node_local; set that to true, or remove this"
+        require(self.node_local or self.client_grace_s == Pgpool.client_grace_s, "client_grace_s", why)
+        why = "is the same as cluster_ip; give each Service its own address"
+        require(
+            not self.cluster_ip or self.cluster_ip != self.read_only_cluster_ip, "read_only_cluster_ip", why
+        )
+
+    @property
+    def balanced_replicas(self) -> int:
+        """The number of pods over which one application's connections are spread."""
+        return 1 if self.node_local else self.replicas
 
     @property
     def visible_ranges(self) -> tuple[str, ...]:

@@ -28,6 +28,7 @@ def sizing_notes(settings: Settings, given: Mapping[str, SourcedValue]) -> list[
             for note in _memory(settings, part, resources)
         ),
         *_connections(settings, given),
+        *_node_local(settings),
         *parameter_warnings(settings),
         *_rules(settings),
     ]
@@ -79,7 +80,7 @@ def _connections(settings: Settings, given: Mapping[str, SourcedValue]) -> Itera
     pool, limit, children = settings.pgpool, settings.connection_limit, settings.num_init_children
     is_lowered = children < settings.wanted_children
     if is_lowered:
-        rate = derive.clients_per_s(children, settings.timing.gap_bound_s, pool.replicas)
+        rate = derive.clients_per_s(children, settings.timing.gap_bound_s, pool.balanced_replicas)
         yield (
             f"with max_connections {limit}, each pooler pod accepts {children} clients at port 5432 instead of "
             f"{settings.wanted_children}, enough for pgpool.clients_per_s: {rate}; a database that has run with a "
@@ -97,6 +98,17 @@ def _connections(settings: Settings, given: Mapping[str, SourcedValue]) -> Itera
     for name, role in settings.roles.items():
         if role.connections > limit:
             yield f"roles.{name}.connections is {role.connections}, but max_connections is {limit}; lower it"
+
+
+def _node_local(settings: Settings) -> Iterator[str]:
+    if not settings.pgpool.node_local:
+        return
+    yield "pgpool.node_local needs Kubernetes 1.34 or later; 1.33 refuses its Services"
+    if settings.tls.secret:
+        yield (
+            f"pgpool.node_local does not cover the host {settings.named('pgpool')}; the certificate in tls.secret must "
+            f"include {settings.host('pgpool-rw')}, and applications must use that name"
+        )
 
 
 def _rules(settings: Settings) -> Iterator[str]:

@@ -169,6 +169,11 @@ class PgpoolDict(TypedDict, total=False):
     source_ranges: list[str] | tuple[str, ...]
     load_balancer_class: str
     external_traffic: Literal["Cluster", "Local"]
+    node_local: bool
+    client_grace_s: int
+    cluster_ip: str
+    read_only_cluster_ip: str
+    extra_service: str
 
 
 class TodoDict(TypedDict, total=False):

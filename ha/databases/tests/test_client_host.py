@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from ha.base.settings import Secrets
 from ha.databases.client_host import SETTLED_S, choose
-from ha.databases.declared import Hosts
+from ha.databases.declared import Hosts, Role
+from ha.databases.role_secrets import RoleSecrets
+from ha.databases.tests.test_role_secrets import Server
+from ha.net.kubernetes import ApiError
 
 NEW, OLD = "pgpool-rw.shop.svc.cluster.local", "pgpool.shop.svc.cluster.local"
 
@@ -33,3 +37,29 @@ def test_the_host_follows_the_certificate(
 
 def test_without_a_shared_certificate_nothing_waits() -> None:
     assert choose(Hosts(NEW), OLD, None, 0) == NEW
+
+
+class Services(Server):
+    def cluster_ip(self, service: str) -> str:
+        if isinstance(found := self.addresses[service], ApiError):
+            raise found
+        return found
+
+
+@pytest.mark.parametrize(
+    ("actual", "added"),
+    [
+        ("10.96.0.54", "&hostaddr=10.96.0.54"),
+        ("10.96.7.7", ""),
+        (ApiError("deleted", answered=True, status=404), ""),
+    ],
+)
+def test_libpq_gets_a_fixed_address_only_if_the_service_has_it(actual: str | ApiError, added: str) -> None:
+    url = f"postgresql://shop:x@{NEW}:5432/shop"
+    libpq = dict.fromkeys(("libpq-uri", "LIBPQ_URL"), f"{url}?connect_timeout=5")
+    others = {"uri": url, "ro-libpq-uri": libpq["libpq-uri"].replace("-rw", "-ro")}
+    api = Services(db_shop=({"password": b"x"}, True))
+    api.addresses = {"pgpool-rw": actual}
+    role = Role("db-shop", libpq | others, hosts=Hosts(NEW, addresses=((NEW, "10.96.0.54"),)))
+    RoleSecrets(api, Secrets()).refresh({"shop": role}, update_keys=True)
+    assert api.written["db-shop"] == others | {key: text + added for key, text in libpq.items()}

@@ -1,0 +1,99 @@
+"""Node-local poolers, fixed cluster IPs and the extra Service."""
+
+import pytest
+
+from ha.databases.declared import Declared
+from synth.constructs.pooler_services import check_extra_service
+from synth.settings import Settings
+from synth.settings.load import UsageError, load
+from synth.settings.value_types import SettingsError
+
+LOCAL = "pgpool.node_local=true"
+
+
+@pytest.mark.parametrize(
+    ("sets", "pods"),
+    [
+        ([], 3),
+        (["postgres.nodes=1"], 1),
+        (["pgpool.replicas=4"], 4),
+        (["postgres.nodes=5"], 5),
+        (["pgpool.replicas=6"], 6),
+    ],
+)
+def test_each_node_local_pooler_can_hold_all_clients(sets, pods):
+    said = []
+    settings = load(sets=[LOCAL, *sets], say=said.append)
+    assert (settings.pgpool.replicas, settings.num_init_children) == (pods, Settings().num_init_children)
+    assert settings.max_connections > (pods + 1) * settings.num_init_children
+    assert any("needs Kubernetes 1.34" in line for line in said)
+
+
+@pytest.mark.parametrize(
+    ("sets", "words"),
+    [
+        (["cluster_ip=10.96.0.0/16"], "write an IP address"),
+        (["cluster_ip=FD00::1"], "write fd00::1"),
+        (["cluster_ip=fd00::1%&sslmode"], "write fd00::1"),
+        (["cluster_ip=10.96.0.54", "read_only_cluster_ip=10.96.0.54"], "its own address"),
+        (["client_grace_s=60"], "without node_local"),
+        (["extra_service=db.shop"], "a Service's name"),
+    ],
+)
+def test_invalid_settings_are_refused(sets, words):
+    with pytest.raises(UsageError, match=words):
+        load(sets=[f"pgpool.{one}" for one in sets])
+
+
+def test_the_extra_service_replaces_no_other():
+    def check(name, host):
+        sets = [
+            "databases.shop=",
+            f"pgpool.extra_service={name}",
+            f"move.from=host={host} user=postgres",
+            "move.secret=old",
+        ]
+        check_extra_service(load(sets=sets))
+
+    check("old", "old.web")
+    check("old-pgpool", "old")
+    for name, host in (("pgpool-ro", "old"), ("old", "old"), ("old", "other,old.kube-flask.svc")):
+        with pytest.raises(SettingsError, match=name):
+            check(name, host)
+
+
+@pytest.mark.full
+def test_the_manifests_and_a_client_of_the_construct():
+    from kube_flask import PostgresCluster
+
+    # isort: split
+    import cdk8s
+    import cdk8s_plus_33 as kplus
+
+    chart = cdk8s.Chart(cdk8s.App(), "shop", namespace="shop")
+    pool = {"node_local": True, "client_grace_s": 90, "cluster_ip": "10.96.0.54", "extra_service": "old"}
+    database = PostgresCluster(chart, "database", {"name": "a", "databases": {"shop": {}}, "pgpool": pool})
+    web = kplus.Deployment(chart, "web", metadata={"name": "web"}, containers=[{"image": "web"}])
+    added = {"affinity": database.client_affinity, "hostAliases": database.client_host_aliases}
+    for key, value in added.items():
+        cdk8s.ApiObject.of(web).add_json_patch(cdk8s.JsonPatch.add(f"/spec/template/spec/{key}", value))
+    docs = {(one["kind"], one["metadata"]["name"]): one for one in chart.to_json()}
+
+    services = {name: one["spec"] for (kind, name), one in docs.items() if kind == "Service"}
+    local = {name for name, spec in services.items() if spec.get("trafficDistribution") == "PreferSameNode"}
+    assert local == {"a-pgpool-rw", "a-pgpool-ro", "old"}
+    assert services["a-pgpool-rw"] == services["old"] | {"clusterIP": "10.96.0.54"}
+    assert "old.shop.svc.cluster.local" in str(docs["CronJob", "a-certificates"])
+    hosts = Declared.parse(docs["ConfigMap", "a-ha"]["data"]).roles["shop"].hosts
+    assert hosts.addresses == ((database.host, "10.96.0.54"),)
+
+    pooler, client = (docs["Deployment", name]["spec"]["template"] for name in ("a-pgpool", "web"))
+    assert pooler["spec"]["containers"][0]["lifecycle"] == {"preStop": {"sleep": {"seconds": 90}}}
+    assert pooler["spec"]["terminationGracePeriodSeconds"] >= 120
+    assert {key: client["spec"][key] for key in added} == added
+    assert database.host in client["spec"]["hostAliases"][0]["hostnames"]
+    [[rule]] = client["spec"]["affinity"]["podAffinity"].values()
+    assert (
+        rule["podAffinityTerm"]["labelSelector"]["matchLabels"].items()
+        <= pooler["metadata"]["labels"].items()
+    )
