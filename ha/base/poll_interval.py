@@ -1,7 +1,7 @@
 """Poll rarely while the cluster is healthy, and often from the moment that anything happens.
 
 An idle agent spends its CPU time on polls. Rare polls do not slow a failover down, because failures arrive as events: a
-process exits, a connection closes, or another agent sends a request or answers a long poll.
+process exits, a connection closes, or another agent sends a request or a changed status.
 
 The agent is "calm" when there has been no such event for ALERT_S seconds.
 """
@@ -14,7 +14,7 @@ import time
 __all__ = ["CALM_PERIOD_S", "Pace"]
 
 CALM_PERIOD_S = 1.0
-"""The shortest pause between two polls in a healthy cluster, and how long an agent holds a long poll."""
+"""The shortest pause between two polls or heartbeats in a healthy cluster."""
 ALERT_S = 3.0
 """How long polls stay frequent after the last event."""
 
@@ -51,6 +51,6 @@ class Pace:
         return max(alert_s, calm_s) if self.is_calm else alert_s
 
     def hold(self) -> None:
-        """Wait for CALM_PERIOD_S seconds, but only for as long as the agent is calm."""
+        """Hold an older agent's long poll for CALM_PERIOD_S seconds, but only for as long as this agent is calm."""
         with self._changed:
             self._changed.wait_for(lambda: not self.is_calm, CALM_PERIOD_S)

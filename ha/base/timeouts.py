@@ -13,8 +13,8 @@ from dataclasses import dataclass
 TICK_S = 0.25
 """The longest pause of the main loop after a recent event."""
 FRESH_S = 2.25
-"""How long a polled status stays valid. A long poll may delay the next one by a second, and under heavy load an agent
-needs most of another second to respond."""
+"""How long a peer's status stays valid. Heartbeats are a second apart, and under heavy load an agent needs most of
+another second to send one."""
 ASSURED_S = 2.0
 """How long a standby refuses votes after its primary has reported progress."""
 ADVANCED_FOR_S = 1.5
@@ -65,8 +65,13 @@ class DetectionTimes:
 
 # Elections.
 
-RANK_S = 1.0
-"""The delay between two successive candidates: longer than collecting the votes takes (0.1 to 0.4 s)."""
+FINAL_POSITION_S = 3.0
+"""How long a standby waits for the others to report that they have stopped streaming from a primary that has exited.
+That takes milliseconds, and seconds on a saturated node."""
+RANK_S = 5.0
+"""How long a standby waits for each better candidate that responds but starts no election, as with a stalled disk."""
+ROUND_S = 12.0
+"""The longest election, which lasts as long as enough voters work on their answers."""
 CANDIDACY_S = 6.0
 """How long an election (2 to 4 s) and a promotion may take."""
 PROMOTING_S = 20.0

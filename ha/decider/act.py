@@ -42,8 +42,6 @@ __all__ = ["FAILURES", "Executor"]
 log = logging.getLogger("ha.node")
 FAILURES = (psycopg2.Error, RuntimeError, OSError)
 """The errors after which the next tick decides again. Any other error within a tick ends the agent."""
-NOW_S = 0.3
-"""The timeout for fetching a responsive peer's status again. That takes 5 ms, or 100 ms under load."""
 DONE = Reply(True)
 
 
@@ -303,8 +301,11 @@ class Executor:
 
     def _elect(self, action: do.Elect, now: Snapshot) -> Reply | None:
         instance = self._instance
-        if action.rank is not None and self._is_outdated(action.rank, now):
-            return None
+        if now.me.streaming and not action.is_requested:
+            # That status is older than the primary's failure, which may have left a long partial record.
+            me = instance.actions.sampler.query_status()
+            if me is not None and rereads_partial_record(me, now.observation):
+                return None
         if action.forced is not None:
             log.warning(
                 "decision unlock: an operator forces this instance's promotion with %d votes", action.forced
@@ -313,20 +314,6 @@ class Executor:
             action.why, action.seen, action.handoff, action.forced, action.members, action.without
         )
         return _reply(result)
-
-    def _is_outdated(self, rank: int, now: Snapshot) -> bool:
-        """Fetch the statuses again, and return whether they speak against the election that the cached ones favor.
-
-        Under load the cached statuses are a second old, and two candidates cancel each other's votes.
-        """
-        instance = self._instance
-        if rank > 0:
-            members = [now.settings.member(name) for name, answer in now.known.items() if answer]
-            fresh = {**now.known, **{one.name: instance.peers.fetch_status(one, NOW_S) for one in members}}
-            if instance.back_off.left_s(instance.voter.record, fresh) > 0:
-                return True
-        me = instance.actions.sampler.query_status()
-        return me is not None and rereads_partial_record(me, now.observation)
 
     def _switch_over(self, action: do.SwitchOver, now: Snapshot) -> Reply | None:
         instance, cause, resize = self._instance, action.cause, None

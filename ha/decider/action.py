@@ -147,7 +147,7 @@ class Disown:
 class Elect:
     """Run an election, and promote PostgreSQL if it is won. `Campaign.run` explains the parameters.
 
-    rank: for an election that was not requested, how many instances should have started one first.
+    is_requested: by an operator, another agent or repmgrd, rather than by this agent's failure detector.
     """
 
     why: str
@@ -155,7 +155,7 @@ class Elect:
     handoff: Epoch | None = None
     forced: int | None = None
     members: int | None = None
-    rank: int | None = None
+    is_requested: bool = True
     without: tuple[str, ...] = ()
 
 
@@ -227,6 +227,6 @@ def kind_of(action: Action) -> object:
             return cause
         case SiteAction(do):
             return do
-        case Elect(rank=None):
+        case Elect(is_requested=True):
             return None
     return type(action)

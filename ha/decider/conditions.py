@@ -10,6 +10,7 @@ from ha.corruption.repair_decision import Reclone, RepairStep, decide_repair
 from ha.decider.action import Cause, Elect
 from ha.decider.snapshot import Snapshot, timed
 from ha.decider.state import State
+from ha.failover.candidate_order import rank
 from ha.failover.election_timing import (
     PrimaryObservation,
     PrimaryState,
@@ -24,13 +25,12 @@ from ha.failover.election_timing import (
 from ha.failover.fencing import is_isolated
 from ha.failover.resizing import is_restart_due
 from ha.failover.start_decision import Resume, Start, StartStandby, decide_start
-from ha.postgres.limits.disk_space import should_defer_for_space
 from ha.postgres.monitoring.login_check import SLOW_LOGIN_S, why_replace
 from ha.postgres.monitoring.status import NodeStatus, is_confirmed, primary_of, witnesses
-from ha.quorum.next_action import StepDown, rank
+from ha.quorum.next_action import StepDown
 from ha.quorum.record import GENESIS, Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, is_majority, largest, proposed, sizes_that_count
-from ha.quorum.timeline import continues, position
+from ha.quorum.timeline import continues
 from ha.quorum.vote import Facts, Peer
 
 REREAD_BYTES = 1 << 20
@@ -133,7 +133,7 @@ def peers_without_record(now: Snapshot) -> frozenset[str]:
 
 def peers_for_rebuild(now: Snapshot) -> list[Peer]:
     """Return all instances that answer. Mark those that had no record before the others' statuses were taken."""
-    # A cached status may have been taken a long poll before it arrived.
+    # A cached status may have been taken seconds before it arrived.
     names = peers_without_record(now) if now.held_s(peers_without_record) > 2 * timeouts.FRESH_S else ()
     lost = {now.settings.member(name).ordinal for name in names}
     return [replace(peer, lost_earlier=peer.ordinal in lost) for peer in now.peers(now.everyone)]
@@ -322,27 +322,24 @@ def election_in_s(now: Snapshot) -> float:
         leaderless_s=now.held_s(has_no_primary),
         rank=place,
         # The wait for a dead candidate ends at the same time on all standbys, so they take turns after it, too.
-        back_off_s=max(own_pause_s, now.other_election_s + place * timeouts.RANK_S),
+        back_off_s=max(
+            own_pause_s, now.other_election_s + place * timeouts.RANK_S, final_positions_in_s(now)
+        ),
         disconnected_s=now.held_s(is_disconnected),
         times=timeouts.DetectionTimes.of(now.settings.timing.profile),
     )
 
 
 def candidate_rank(now: Snapshot) -> int:
-    """Return how many instances should start an election before this one.
+    """Return how many instances should start an election before this one."""
+    return rank(now.quorum, now.me, [one for one in now.known.values() if one])
 
-    A standby that is low on space, or has corrupt pages, goes behind the others: as primary it would soon switch over.
-    It remains a candidate, because it may have the only copy of an acknowledged write.
-    """
-    me = now.me
-    assert now.record
-    rivals = {n: a for n, a in now.known.items() if a and not a.why_unfit and (me.corrupt or not a.corrupt)}
-    standbys = {name: one for name, one in now.voters.items() if one and one.in_recovery}
-    is_short = should_defer_for_space(me.disk_space, {name: one.disk_space for name, one in standbys.items()})
-    intact = sum(not one.corrupt for one in standbys.values()) if me.corrupt else 0
-    return (
-        rank(now.quorum, position(now.record, me.lsn), now.peers(rivals)) + is_short * len(standbys) + intact
-    )
+
+def final_positions_in_s(now: Snapshot) -> float:
+    """Return how much longer to wait for the standbys that still stream from a primary that has exited."""
+    has_exited = now.observation.state in (PrimaryState.DOWN, PrimaryState.GONE)
+    is_pending = has_exited and any(one and one.streaming for one in now.voters.values())
+    return timeouts.FINAL_POSITION_S - now.observation.unhealthy_s if is_pending else 0.0
 
 
 def why_distrust_repmgrd(now: Snapshot) -> str | None:
@@ -363,6 +360,8 @@ def why_distrust_repmgrd(now: Snapshot) -> str | None:
         return f"this instance cannot become primary: {now.me.why_unfit}"
     if now.other_election_s > 0:
         return f"another election is running; this instance may start one in {now.other_election_s:.1f} s"
+    if 0 < election_in_s(now) < math.inf and (candidate_rank(now) or final_positions_in_s(now) > 0):
+        return "another standby may be the better candidate"
     return None
 
 

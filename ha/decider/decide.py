@@ -265,7 +265,7 @@ def follow_or_elect(now: Snapshot) -> Action | None:
             return Wait(f"this instance leaves the election to the others: {now.me.why_unfit}")
         case quorum.StartElection(why):
             why = f"{now.observation.state.value}; {why}"
-            return Elect(why, epochs_seen(now.known), rank=when.candidate_rank(now))
+            return Elect(why, epochs_seen(now.known), is_requested=False)
     return None
 
 

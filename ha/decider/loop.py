@@ -58,6 +58,8 @@ class Decider:
         except FAILURES as error:
             log.error("tick failed, will retry: %s", str(error).strip())
             action = Wait()
+        if not self._instance.pace.is_calm:
+            self._instance.feed.publish()
         last, self._last = self._last, (kind_of(action), self.state)
         if isinstance(action, Wait):
             return self._instance.pace.pause_s(action.within_s if 0 < action.within_s < TICK_S else TICK_S)

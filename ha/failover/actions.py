@@ -23,7 +23,8 @@ from ha.base.timeouts import REFUSE_VOTES_S
 from ha.databases.platform_roles import ensure_roles
 from ha.failover.election_timing import is_settling
 from ha.failover.failed_promotions import FailedPromotions
-from ha.failover.peers import Watcher, wake_others
+from ha.failover.failure_detector import Watcher
+from ha.failover.peers import wake_poolers
 from ha.failover.phases import Phases
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
 from ha.postgres import repmgr
@@ -111,6 +112,8 @@ class Actions:
         """Makes a standby site's promoted copy the initial data, and returns whether there was one."""
         self.is_barred: Callable[[], bool] = lambda: False
         """Returns whether another site has taken over, so that clients must stay out."""
+        self.announce: Callable[[], None] = lambda: None
+        """Sends this instance's status to the other agents, if it has changed."""
         self.next_members = 0
         """The number of voting instances that the next epoch will probably have. A standby starts with the matching
         synchronous_standby_names. 0 means the number in the vote record."""
@@ -364,8 +367,9 @@ class Actions:
         self._voter.persist(noted_timeline(memory, now.timeline))
         self._voter.leads, self._led_at = epoch, time.monotonic()
         self._phases.stamp("led")
+        self.announce()
         self.admission.publish(epoch)
-        wake_others(self._voter.started_with)
+        wake_poolers(self._voter.started_with)
         log.info("decision lead %s on timeline %d", epoch, now.timeline)
 
     def _record_epoch(self, session: psycopg2.extensions.connection, epoch: Epoch) -> None:

@@ -13,9 +13,15 @@ from typing import Any
 
 from ha.backup.lineage import mint
 from ha.base.settings import Member, Settings
-from ha.base.timeouts import LOCK_S, STICKY_S, VOTE_TIMEOUT_S
+from ha.base.timeouts import LOCK_S, ROUND_S, STICKY_S, VOTE_TIMEOUT_S
 from ha.failover.actions import Actions
-from ha.failover.election_timing import has_withdrawn, is_disqualified, rival, sticks_to
+from ha.failover.election_timing import (
+    has_withdrawn,
+    is_disqualified,
+    is_election_under_way,
+    rival,
+    sticks_to,
+)
 from ha.failover.peers import Peers
 from ha.failover.phases import Phases
 from ha.postgres.monitoring.status import NodeStatus
@@ -26,6 +32,7 @@ from ha.quorum.vote import (
     Act,
     Answer,
     Bound,
+    Facts,
     Refused,
     Request,
     Silent,
@@ -88,13 +95,15 @@ class Campaign:
         """
         if forced is None and is_disqualified(damage := self._actions.damage, self._peers.voter_statuses()):
             return ElectionResult(None, f"this instance cannot open its databases: {damage}")
-        outcome = self._win(why, seen, handoff, forced, members, without)
-        return outcome if outcome.epoch is None else self.lead(outcome.epoch, forced=forced is not None)
+        return self._win(why, seen, handoff, forced, members, without)
 
-    def lead(self, epoch: Epoch, *, forced: bool = False) -> ElectionResult:
-        """Recheck under the vote lock, record this instance as primary, and promote (failover.md, rule 8)."""
+    def lead(self, epoch: Epoch, facts: Facts, *, forced: bool = False) -> ElectionResult:
+        """Recheck under the vote lock, record this instance as primary, and promote (failover.md, rule 8).
+
+        facts: those with which the votes were counted. The epoch begins at their LSN.
+        """
         with self._voter.locked():
-            bound = lead(self._voter.record, self._actions.facts(), epoch, forced=forced)
+            bound = lead(self._voter.record, facts, epoch, forced=forced)
             if not isinstance(bound, Bound):
                 return ElectionResult(None, bound.why)
             self._voter.persist(
@@ -145,6 +154,7 @@ class Campaign:
                 if not isinstance(bound, Bound):
                     return ElectionResult(None, bound.why)
                 self._voter.persist(bound.record)
+                self._actions.announce()
                 self._actions.detach()
             self._phases.stamp("stood")
             last = epoch = bound.record.promise
@@ -155,7 +165,7 @@ class Campaign:
             if step is Next.LEAD:
                 self._phases.stamp("won")
                 log.info("won %s in %.2f s: %s", epoch, time.monotonic() - began, verdict.why)
-                return ElectionResult(epoch, verdict.why)
+                return self.lead(epoch, pending.own, forced=forced is not None)
             self._close()
             log.info("lost the election for epoch %s: %s", epoch, verdict.why)
             if step is not Next.AGAIN:
@@ -177,22 +187,34 @@ class Campaign:
         """Request votes until the outcome is clear, without waiting for votes that are not needed."""
         for peer in voters:
             self._send(pending, peer)
-        verdict = Verdict(False, "no voter has responded yet", own=True)
+        # The candidate reads its own position while the voters work on theirs.
+        verdict = self._count(pending)
         while True:
+            self._actions.beat()
             done, _ = wait(pending.futures, timeout=RETRY_S, return_when=FIRST_COMPLETED)
-            # Count only when something may have changed: counting queries PostgreSQL and holds the vote lock.
+            # Count only when something may have changed, because counting holds the vote lock.
             if (
                 pending.store_answers(done)
                 or verdict.own
                 or not self._is_candidate_with(pending.request.epoch)
             ):
                 verdict = self._count(pending)
-            step = next_try(verdict, pending.answers, time.monotonic() - began)
+            step = self._next_step(pending, verdict, time.monotonic() - began)
             if step is not Next.WAIT:
                 return step, verdict
             if not pending.futures:
                 time.sleep(RETRY_S)
             self._retry_requests(pending, voters)
+
+    def _next_step(self, pending: VoteRequests, verdict: Verdict, candidate_s: float) -> Next:
+        """Decide how the election goes on. A new election would be no quicker than a slow one."""
+        step, statuses = next_try(verdict, pending.answers, candidate_s), self._peers.voter_statuses()
+        if step is Next.AGAIN and pending.request.handoff is None and pending.forced is None:
+            return Next.GIVE_UP if is_election_under_way(statuses.values(), pending.request.epoch) else step
+        if step is Next.GIVE_UP and not (verdict.lost or verdict.behind) and candidate_s < ROUND_S:
+            able = sum(one.in_recovery and one.whole for one in statuses.values() if one)
+            return Next.WAIT if able + 1 >= self._voter.quorum.needed else step
+        return step
 
     def _retry_requests(self, pending: VoteRequests, voters: tuple[Member, ...]) -> None:
         """Repeat the request to undecided voters whose delay is over, without blocking on any of them."""
@@ -211,14 +233,16 @@ class Campaign:
         return isinstance(memory, Record) and memory.asking == epoch == memory.promise
 
     def _count(self, pending: VoteRequests) -> Verdict:
-        if self._failpoints.on("gate-open"):
-            return Verdict(True, "failpoint gate-open: the vote is bypassed")
         with self._voter.locked():
-            facts = self._actions.facts()
-            if facts.receiving:
+            # Without an upstream and with all WAL replayed, the position is final (failover.md, rule 4).
+            if pending.own.receiving or not (pending.own.replayed and self._actions.standby):
+                pending.own = self._actions.facts()
+            if pending.own.receiving:
                 self._actions.detach()
+            if self._failpoints.on("gate-open"):
+                return Verdict(True, "failpoint gate-open: the vote is bypassed")
             answers = {ordinal: self._as_counted(ordinal, one) for ordinal, one in pending.answers.items()}
-            return count(self._voter.quorum, self._voter.voting_record, facts, answers, pending.forced)
+            return count(self._voter.quorum, self._voter.voting_record, pending.own, answers, pending.forced)
 
     def _as_counted(self, ordinal: int, given: Answer) -> Answer:
         """Expect no vote soon from a stopped PostgreSQL. A candidate that is behind then makes way at once."""
@@ -239,6 +263,8 @@ class VoteRequests:
 
     request: Request
     forced: int | None = None
+    own: Facts = field(default_factory=lambda: Facts(receiving=True))
+    """The candidate's state at the last count."""
     futures: dict[Future[Any], Member] = field(default_factory=dict)
     answers: dict[int, Answer] = field(default_factory=dict)
     sent_at: dict[int, float] = field(default_factory=dict)

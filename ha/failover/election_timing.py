@@ -5,9 +5,9 @@ Two concurrent candidates cancel each other's votes, and a second winner deposes
 rules aim at one candidate at a time:
 
 1. `would_lose`: do not start an election that the others would refuse; it would only interrupt replication.
-2. `RANK_S`: the standby with the most WAL goes first, because it is the one that can win.
+2. `rank` (candidate_order.py): all standbys compute the same candidate, and wait for it.
 3. `ElectionBackOff`: wait while another election is open, because it may be won any moment.
-4. `Executor._elect`: cached statuses may be a second old, so fetch them again just before an election.
+4. `Campaign._next_step`: a slow election goes on, and a refused candidate makes way for a newer one.
 5. `pause_after_failure_s`: a random delay separates two candidates that failed together.
 6. `promised_since` (ha/quorum): a candidate that has meanwhile voted for another one does not retry.
 7. `rival`, `sticks_to`: a voter stays with the candidate that it has voted for, which may have won already.

@@ -22,15 +22,17 @@ from ha.databases.role_secrets import RoleSecrets
 from ha.failover.actions import Actions
 from ha.failover.decision_log import Decisions
 from ha.failover.election import Campaign, VoteHandler
-from ha.failover.election_timing import ElectionBackOff, PrimaryState
+from ha.failover.election_timing import ElectionBackOff
 from ha.failover.failover_log import Failovers
-from ha.failover.peers import Peers, Watcher, wake_peers
+from ha.failover.failure_detector import Watcher
+from ha.failover.peers import Peers
 from ha.failover.phases import Phases
 from ha.failover.rejoin import Rejoin
 from ha.failover.resizing import Plan, plan
 from ha.failover.restore_in_place import InPlaceRestore
 from ha.failover.resync import Resync
 from ha.failover.rollout_order import reported_limits
+from ha.failover.status_feed import StatusFeed
 from ha.failover.switchover import Switchover
 from ha.net.kubernetes import KubernetesApi
 from ha.net.reachability import Reachability
@@ -90,6 +92,8 @@ class Instance:
             lambda: self.declared.now.sizing, self.volume.pgdata, is_reader=settings.self_member.is_reader
         )
         self.actions.admission.additions = lambda: Additions(derived.now(), self.declared.now.pg_hba)
+        self.feed = StatusFeed(self.status)
+        self.actions.announce = self.feed.publish
         self.pace = self.actions.pace
         self.pace.wakes(self.wake)
         self.server.exited = self._on_postgres_exit
@@ -204,15 +208,13 @@ class Instance:
         return self.actions.status().streaming or self.actions.upstream.in_agent
 
     def _on_postgres_exit(self) -> None:
+        self.feed.publish()
         self.pace.alert()
         self.wake.set()
 
     def _on_primary_unhealthy(self) -> None:
         self.phases.notice()
         self.wake.set()
-        if self.watcher.observation.state in (PrimaryState.GONE, PrimaryState.DOWN) and self.voter.is_member:
-            # Standbys refuse votes while they believe the primary healthy, so make them all poll it now.
-            wake_peers(self.settings.resized(self.voter.quorum.members))
 
     def _followed(self) -> tuple[Member, Epoch] | None:
         """Return the primary that this standby is configured to stream from, and that primary's epoch."""

@@ -15,6 +15,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
+from concurrent.futures import wait
 from contextlib import closing
 from dataclasses import dataclass
 
@@ -190,6 +191,7 @@ class Switchover:
                 if resize and not resize.is_due():
                     return ElectionResult(None, "the instances or the settings have changed meanwhile")
                 self._voter.handing_over = True
+                self._actions.announce()
                 self._actions.pace.alert()
                 log.info("decision hand over %s to %s", epoch, wanted or "the best standby")
                 statuses = self._answers()
@@ -276,7 +278,7 @@ class Switchover:
                 attempts[name] += 1
                 order = {"handoff": epoch, "checkpoint": checkpoint, **more}
                 request = self._peers.post(self._settings.member(name), "stand", order, TAKE_OVER_S)
-                reply = request.result()
+                reply = request.result() if wait([request], TAKE_OVER_S).done else None
                 if isinstance(reply, dict) and reply.get("led") is not None:
                     return ElectionResult(Epoch(reply["led"]), f"{name} is primary of epoch {reply['led']}")
                 why = f"{name}: {reply.get('why') if isinstance(reply, dict) else 'no response'}"

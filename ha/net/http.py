@@ -11,8 +11,8 @@ import socket
 import ssl
 import sys
 import threading
-from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import closing, suppress
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
@@ -32,6 +32,7 @@ from prometheus_client.registry import Collector
 from ha.base.credentials import bearer
 from ha.base.settings import Settings
 from ha.net.http_limits import REQUEST_S, Incoming, RequestRefused, body_length
+from ha.net.link import Link
 from ha.net.tls import Connection
 
 __all__ = [
@@ -39,7 +40,6 @@ __all__ = [
     "Answer",
     "ConnectionFailed",
     "HttpStatusError",
-    "Interrupted",
     "InvalidJson",
     "Poller",
     "RequestError",
@@ -47,15 +47,18 @@ __all__ = [
     "Response",
     "Route",
     "call",
+    "link_request",
     "metrics_text",
     "registry",
     "serve",
+    "serve_link",
 ]
 
 PREFIX = "kube_flask_"
 """The prefix of all kube-flask metric names."""
 HANDSHAKE = b"\x16"
 """The first byte of a TLS handshake (RFC 8446, 5.1). No HTTP method begins with it."""
+LINK = "link"
 
 
 @dataclass(frozen=True)
@@ -74,6 +77,8 @@ class Route:
     token: the required bearer token, or a function that checks the Authorization header. A route without a token, such
     as a probe, needs no authentication.
     hold: delays the response to a long poll, which is a request with the header `Prefer: wait=SECONDS` (RFC 7240).
+    Agents up to release 0.14 send it.
+    subscribed: after a request with the header `Prefer: link`, the connection becomes a link, inside this context.
     """
 
     method: str
@@ -81,10 +86,18 @@ class Route:
     call: Callable[[Any], Answer]
     token: str | Callable[[str], bool] | None = None
     hold: Callable[[], None] | None = None
+    subscribed: Callable[[Link], AbstractContextManager[None]] | None = None
 
-
-class Interrupted(ConnectionError):
-    """The connection closed during a long poll. Only a new connection shows whether the agent still listens."""
+    def accepts(self, authorization: str) -> bool:
+        """Return whether a request with this Authorization header may use the route."""
+        if self.token is None:
+            return True
+        if callable(self.token):
+            return self.token(authorization)
+        # An empty configured token must refuse every request instead of admitting them all.
+        return bool(self.token) and hmac.compare_digest(
+            authorization.encode(), f"Bearer {self.token}".encode()
+        )
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -119,8 +132,14 @@ class _Handler(BaseHTTPRequestHandler):
         except RequestRefused as refused:
             self.close_connection = True
             self._answer(Answer(refused.status, str(refused)))
+            return
+        answer, route = self._route_request(raw), self._routes.get((self.command, self.path))
+        if answer.status == HTTPStatus.OK and route and route.subscribed and self.headers["Prefer"] == LINK:
+            self._answer(answer, f"Preference-Applied: {LINK}\r\n")
+            self.close_connection = True
+            serve_link(Link(self.connection), route, self.headers.get("Authorization", ""), self._routes)
         else:
-            self._answer(self._route_request(raw))
+            self._answer(answer)
 
     do_GET = do_POST = _serve
 
@@ -145,7 +164,7 @@ class _Handler(BaseHTTPRequestHandler):
             return Answer(404, "no such path")
         if route.token is not None and self._requires_tls and self._is_unencrypted():
             return Answer(403, "this path requires TLS: use https")
-        if not self._allowed(route):
+        if not route.accepts(self.headers.get("Authorization", "")):
             return Answer(401, "this path requires a valid bearer token")
         try:
             body = json.loads(raw or b"null")
@@ -160,21 +179,12 @@ class _Handler(BaseHTTPRequestHandler):
         """Return whether the request crossed the network unencrypted. repmgrd's hooks use loopback, which is safe."""
         return not isinstance(self.connection, ssl.SSLSocket) and not _is_local(self.client_address[0])
 
-    def _allowed(self, route: Route) -> bool:
-        if route.token is None:
-            return True
-        given = self.headers.get("Authorization", "")
-        if callable(route.token):
-            return route.token(given)
-        # An empty configured token must refuse every request instead of admitting them all.
-        return bool(route.token) and hmac.compare_digest(given.encode(), f"Bearer {route.token}".encode())
-
-    def _answer(self, answer: Answer) -> None:
+    def _answer(self, answer: Answer, headers: str = "") -> None:
         is_text = isinstance(answer.body, str)
         payload = ((answer.body if is_text else json.dumps(answer.body)) + "\n").encode(errors="replace")
         kind = answer.kind if is_text else "application/json; charset=utf-8"
         head = f"HTTP/1.1 {answer.status} {HTTPStatus(answer.status).phrase}\r\n"
-        head += f"Content-Type: {kind}\r\nContent-Length: {len(payload)}\r\n"
+        head += f"Content-Type: {kind}\r\nContent-Length: {len(payload)}\r\n{headers}"
         if self.close_connection:
             head += "Connection: close\r\n"
         # Send one packet: a second one would wake the client again, and would wait for the first one's ACK.
@@ -182,6 +192,41 @@ class _Handler(BaseHTTPRequestHandler):
 
     def log_message(self, format: str, *args: Any) -> None:
         """Log nothing: a line for every probe would bury the agent's decisions."""
+
+
+def serve_link(
+    link: Link, opened: Route, authorization: str, routes: Mapping[tuple[str, str], Route]
+) -> None:
+    """Answer a link's requests in turn, until it breaks, a request is malformed or its token has been rotated out."""
+    assert opened.subscribed
+    with suppress(OSError):
+        # The client's HTTP parser may read ahead, so nothing is sent before its first line, which is no request.
+        if not (messages := link.receive(REQUEST_S)):
+            return
+        requests = messages[1:]
+        with opened.subscribed(link):
+            while opened.accepts(authorization):
+                for request in requests:
+                    link.send({"reply": _reply(request, routes)})
+                requests = link.receive(REQUEST_S)
+
+
+def _reply(request: Any, routes: Mapping[tuple[str, str], Route]) -> Any:
+    """Return the body of the response to a `link_request`, or None for an error status."""
+    match request:
+        case {"path": str(path), "body": body, "authorizations": list(given)}:
+            route = routes.get(("POST", path))
+            if route is None or not any(route.accepts(str(one)) for one in given):
+                return None
+            answer = route.call(body)
+            return answer.body if answer.status < HTTPStatus.BAD_REQUEST else None
+    raise ConnectionAbortedError("a message is not a request")
+
+
+def link_request(settings: Settings, path: str, body: Any) -> dict[str, Any]:
+    """Return the message for a POST on a link. It has the peer token, because the read token has opened the link."""
+    given = [headers["Authorization"] for headers in _authorizations(settings, "peer_token")]
+    return {"path": f"/{path}", "body": body, "authorizations": given}
 
 
 def _is_local(address: str) -> bool:
@@ -372,41 +417,43 @@ class Poller:
     """Polls one agent over a persistent connection, which takes a fraction of the CPU time of `call`."""
 
     def __init__(self, settings: Settings, host: str, timeout_s: float) -> None:
-        self._settings, self._timeout_s = settings, timeout_s
+        self._settings = settings
         self._connection = Connection(settings, host, timeout_s)
 
     def close(self) -> None:
         """Close the connection. The next request opens a new one."""
         self._connection.close()
 
-    def get(self, path: str, hold_s: float = 0.0) -> Any:
-        """Return the JSON at this path. Raises OSError, and ValueError if the response is not JSON with status 200.
+    def get(self, path: str) -> Any:
+        """Return the JSON at this path. Raises OSError, and ValueError if the response is not JSON with status 200."""
+        return self._get(path, {})[0]
 
-        hold_s: make this a long poll, whose response may take this much longer. An older agent responds at once.
-        """
+    def subscribe(self, path: str) -> tuple[Any, Link | None]:
+        """Do what `get` does, and also return the connection as a link, unless the agent is too old for that."""
+        body, applied = self._get(path, {"Prefer": LINK})
+        if applied != LINK:
+            return body, None
+        link, self._connection.sock = Link(self._connection.sock), None
+        link.send(None)
+        return body, link
+
+    def _get(self, path: str, prefer: dict[str, str]) -> tuple[Any, str | None]:
         open_socket = self._connection.sock
         if open_socket is not None and select.select([open_socket], [], [], 0)[0]:
             # The server has closed the connection. Only a new one shows whether an agent still listens there.
             self.close()
         try:
-            return self._get(path, hold_s)
+            for headers in _authorizations(self._settings, "read_token"):
+                self._connection.request("GET", f"/{path}", headers=headers | prefer)
+                answer = self._connection.getresponse()
+                body = answer.read()
+                if answer.status == HTTPStatus.OK:
+                    return json.loads(body), answer.getheader("Preference-Applied")
+                if answer.status != HTTPStatus.UNAUTHORIZED:
+                    break
+            raise ValueError(f"GET /{path}: status {answer.status}")
         except (OSError, ValueError, HTTPException) as error:
             self.close()
-            if hold_s and isinstance(error, ConnectionResetError | ssl.SSLEOFError):
-                raise Interrupted(f"GET /{path}: {error!r}") from error
             if isinstance(error, HTTPException):
                 raise ValueError(f"GET /{path}: {error!r}") from error
             raise
-
-    def _get(self, path: str, hold_s: float) -> Any:
-        prefer = {"Prefer": f"wait={hold_s:.0f}"} if hold_s else {}
-        for headers in _authorizations(self._settings, "read_token"):
-            self._connection.request("GET", f"/{path}", headers=headers | prefer)
-            self._connection.sock.settimeout(self._timeout_s + hold_s)
-            answer = self._connection.getresponse()
-            body = answer.read()
-            if answer.status == HTTPStatus.OK:
-                return json.loads(body)
-            if answer.status != HTTPStatus.UNAUTHORIZED:
-                break
-        raise ValueError(f"GET /{path}: status {answer.status}")

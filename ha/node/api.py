@@ -66,7 +66,7 @@ def routes(instance: Instance, decider: Decider, blocks: Callable[[], Sequence[B
     return [
         Route("GET", "/livez", api.live),
         Route("GET", "/readyz", api.ready),
-        Route("GET", "/status", api.status, reads, hold=instance.pace.hold),
+        Route("GET", "/status", api.status, reads, instance.pace.hold, instance.feed.subscribed),
         identity_route(instance.settings),
         Route("GET", "/failovers", api.failovers, reads),
         Route("GET", "/decisions", api.decisions, reads),
@@ -185,7 +185,7 @@ class Endpoints:
         return Answer(200, answer_to_json(answer))
 
     def wake(self, _: Any) -> Answer:
-        """Poll all other instances now. Agents call this after a promotion, or when the primary has failed."""
+        """Poll the other instances now. Agents up to release 0.14 call this after a promotion or a failure."""
         self._instance.peers.poll_now()
         return Answer(202, "polling")
 

@@ -116,11 +116,18 @@ class BackgroundTasks:
             "fence", 0.25, self._fencing.kill_if_deposed, after=started, pace=pace, calm_s=CHORE_S
         )
         return [
-            TaskThread(PeriodicTask("watchdog", BEAT_S, self.watchdog.beat, pace=pace, calm_s=CHORE_S)),
+            # These three wait for neither the volume, PostgreSQL nor the network.
+            TaskThread(
+                PeriodicTask("watchdog", BEAT_S, self.watchdog.beat, pace=pace, calm_s=CHORE_S),
+                PeriodicTask("on_demand", 0.25, start_on_demand, pace=pace, calm_s=CHORE_S),
+                fence,
+            ),
+            TaskThread(
+                PeriodicTask("heartbeat", PERIOD_S, partial(instance.feed.publish, always=True), pace=pace)
+            ),
             TaskThread(PeriodicTask("sampler", 0.25, actions.sampler.sample, pace=pace)),
             TaskThread(PeriodicTask("prober", 0.25, self._probe, after=owned, pace=pace, calm_s=CALM_POLL_S)),
             TaskThread(PeriodicTask("login", 1.0, logins.check, after=owned, sooner=logins.is_due)),
-            TaskThread(PeriodicTask("on_demand", 0.25, start_on_demand, pace=pace, calm_s=CHORE_S), fence),
             # The first task waits only during recovery, and the second has work only after it. Its period is short,
             # because logical replication consumers stall from a standby's failure until its next run.
             TaskThread(
@@ -309,8 +316,12 @@ class BackgroundTasks:
             [replayer, *(receivers() if me.streaming else ())], WATCH_S if me.streaming else TICK_S
         ):
             instance.pace.alert()
-            instance.actions.sampler.query_status()
+            seen = instance.actions.sampler.query_status()
+            instance.feed.publish()
             instance.wake.set()
+            # An election waits for the last records' replay, which the sampler would see only at its next poll.
+            if seen and not seen.settled and instance.actions.sampler.replays(0, lambda: None, TICK_S):
+                instance.wake.set()
         return 0.0
 
     def _other_voters(self) -> Answers:

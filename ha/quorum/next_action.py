@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ha.quorum.candidacy import EpochState, epoch_state
-from ha.quorum.record import NEVER, Epoch, Lost, Memory, Position, Quorum, Record, Sizes, Term
+from ha.quorum.record import NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes, Term
 from ha.quorum.recovery import rebuilt_record
 from ha.quorum.sizes import largest, largest_known, merged, newest, proposed
 from ha.quorum.vote import Bound, Facts, Peer
@@ -28,7 +28,6 @@ __all__ = [
     "follow",
     "may_take_over",
     "next_action",
-    "rank",
     "release",
     "why_not_follow",
 ]
@@ -168,25 +167,6 @@ def _reclone(quorum: Quorum, record: Lost, peers: Sequence[Peer], leader: Peer |
         return Stay(updated)
     why = why_not_follow(updated, _primary_epoch(leader)) or _why_not_yet(quorum, leader)
     return Stay(why) if why else Reclone(updated, leader.ordinal)
-
-
-def rank(quorum: Quorum, position: Position, peers: Sequence[Peer]) -> int:
-    """Return how many better candidates there are: those with more WAL, or the same WAL and a lower ordinal.
-
-    The rank only sets the back-off, so that the likely winner goes first; safety never depends on it. A peer that was
-    still receiving WAL when it reported its position is assumed to have caught up with this instance. Otherwise both
-    could rank themselves first.
-    """
-    able = [p for p in peers if p.whole and (p.replayed or p.receiving) and _may_be_candidate(quorum, p)]
-    likely = [max(p.position, position) if p.receiving else p.position for p in able]
-    return sum(
-        (where, -p.ordinal) > (position, -quorum.ordinal) for p, where in zip(able, likely, strict=True)
-    )
-
-
-def _may_be_candidate(quorum: Quorum, peer: Peer) -> bool:
-    theirs = replace(quorum, ordinal=peer.ordinal)
-    return isinstance(peer.memory, Record) and proposed(theirs, peer.memory) is not None
 
 
 def may_take_over(record: Memory, handoff: Epoch) -> bool:

@@ -20,7 +20,6 @@ import pytest
 
 from ha.base.settings import Member, Settings
 from ha.decider.loop import Decider
-from ha.failover import instance as parts
 from ha.failover.election import VoteHandler
 from ha.failover.instance import Instance
 from ha.postgres import replication
@@ -277,4 +276,3 @@ def _confine(monkeypatch: pytest.MonkeyPatch, own: Postgres) -> None:
 
     monkeypatch.setattr(replication, "_titled", children)
     monkeypatch.setattr("ha.postgres.conninfo.conninfo", conninfo)
-    monkeypatch.setattr(parts, "wake_peers", lambda _: None)

@@ -14,7 +14,6 @@ import pytest
 from ha.base.settings import Member, Settings
 from ha.decider import act, observe
 from ha.decider.loop import Decider
-from ha.failover import instance as parts
 from ha.failover.actions import Actions
 from ha.failover.election_timing import ElectionBackOff
 from ha.failover.instance import Instance
@@ -146,7 +145,6 @@ class World:
         self.now = 1000.0
         monkeypatch.setattr(time, "monotonic", lambda: self.now)
         monkeypatch.setattr(time, "sleep", self.sleep)
-        monkeypatch.setattr(parts, "wake_peers", lambda _: None)
         for module in (replication, observe):
             monkeypatch.setattr(module, "receivers", lambda *_: [])
         monkeypatch.setattr(observe, "startup_process", lambda: None)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ha.base.timeouts import NO_WAL_S, STUCK_S, DetectionTimes
+from ha.base.timeouts import NO_WAL_S, RANK_S, STUCK_S, DetectionTimes
 from ha.decider import observe
 from ha.failover import actions
 from ha.postgres.limits.disk_space import MB, DiskSpace
@@ -70,9 +70,17 @@ ALONE = replace(ME, streaming=False, receiving_from=None)
     [
         pytest.param(LEADER, OTHER, ME, 60, None, id="its primary is healthy"),
         pytest.param(DOWN, OTHER, ME, 0, 0.2, id="PostgreSQL is down on the primary"),
-        pytest.param(DOWN, AHEAD, ME, 0.9, 1.3, id="the other one is ahead and goes first"),
+        pytest.param(DOWN, AHEAD, ME, 4.9, 5.3, id="the other one is ahead, and starts no election"),
+        pytest.param(
+            DOWN,
+            replace(OTHER, streaming=True, corrupt=("t",)),
+            ME,
+            2.9,
+            3.3,
+            id="the other one's position is not final",
+        ),
         pytest.param(DOWN, STANDS, ME, 5.9, 6.3, id="the other one is a candidate already"),
-        pytest.param(DOWN, replace(STANDS, lsn=102), ME, 6.9, 7.3, id="that candidate is ahead, too"),
+        pytest.param(DOWN, replace(STANDS, lsn=102), ME, 10.9, 11.3, id="that candidate is ahead, too"),
         pytest.param(DOWN, None, ME, 0, 0.2, id="only the primary's agent can vote"),
         pytest.param(SWITCHOVER, OTHER, ALONE, 5.8, 6.3, id="switchover to the other standby"),
         pytest.param(SWITCHOVER, OTHER, ME, 14.8, 19.3, id="the shutdown for a switchover hangs"),
@@ -103,7 +111,7 @@ def test_when_a_standby_starts_an_election(
         assert ticks(world, within_s - not_within_s, says, primary) == ["promote 16"]
 
 
-@pytest.mark.parametrize(("other", "after_s"), [(OTHER, 0), (AHEAD, 1)])
+@pytest.mark.parametrize(("other", "after_s"), [(OTHER, 0), (AHEAD, RANK_S)])
 def test_standbys_take_turns_when_replication_from_a_silent_primary_times_out(
     world, monkeypatch, other, after_s
 ):

@@ -259,3 +259,26 @@ def test_a_forced_election_needs_fewer_votes(world: World) -> None:
     world.remember(BOUND)
     world.observe(ME)
     assert world.instance.campaign.run("forced by `ha unlock`", forced=1).epoch == 16
+
+
+@pytest.mark.parametrize(
+    ("role", "ready_s", "epoch"), [("standby", 8, 16), ("standby", 13, None), ("stopped", 8, None)]
+)
+def test_an_election_lasts_while_its_voters_work_on_their_answers(world, role, ready_s, epoch):
+    world.remember(BOUND)
+    world.observe(ME)
+    world.others.say["postgres-2"], ready_at = (
+        NodeStatus("postgres-2", role, memory=BOUND),
+        world.now + ready_s,
+    )
+    world.others.reply = lambda *request: replies(None, BEHIND if world.now > ready_at else NOT_YET)(*request)
+    assert world.instance.campaign.run("its primary has failed").epoch == epoch
+
+
+def test_an_epoch_begins_at_the_counted_position_although_a_later_query_fails(world, monkeypatch):
+    world.remember(BOUND)
+    world.observe(ME)
+    world.others.reply, answers = replies(BEHIND, BEHIND), iter([ME])
+    monkeypatch.setattr(world.actions.sampler, "query_status", lambda: next(answers, None))
+    assert world.instance.campaign.run("its primary has failed").epoch == 16
+    assert [term.after for term in world.instance.voter.record.history] == [0, 50, 100]

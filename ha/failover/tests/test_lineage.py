@@ -50,7 +50,7 @@ def test_a_forced_promotion_starts_a_new_lineage_if_backups_are_on(
     campaign = Campaign(settings, instance.voter, instance.actions, instance.peers, instance.phases)
     world.remember(Record(SIX, FIVE, frozenset({SIX}), asking=SIX, history=HISTORY, lineage=LINEAGE))
     world.observe(NodeStatus("postgres-1", "standby", lsn=60, settled=True))
-    assert campaign.lead(SIX, forced=forced).epoch == SIX
+    assert campaign.lead(SIX, world.actions.facts(), forced=forced).epoch == SIX
     assert (recorded(world) == LINEAGE) is same
     assert recorded(world) >= LINEAGE
 

@@ -4,7 +4,6 @@ import json
 import socket
 import threading
 import time
-from contextlib import closing
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -13,7 +12,8 @@ import pytest
 from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import RAW
 from ha.failover.election_timing import PrimaryObservation, PrimaryState
-from ha.failover.peers import PERIOD_S, Peers, Watcher
+from ha.failover.failure_detector import Watcher
+from ha.failover.peers import PERIOD_S, Peers
 from ha.failover.tests.test_rejoin import SETTINGS
 from ha.net.hosts_file import ABSENT
 from ha.net.http import Poller
@@ -21,11 +21,22 @@ from ha.postgres.monitoring.status import MAX_POLL_GAP_S, Gone, NodeStatus
 from ha.quorum.record import Epoch
 
 
-def heard(host: str, port: int) -> object:
-    """Poll the agent at this address once, without the polling threads, and return the result."""
+def poller(host: str, port: int):
+    """Return a function that polls the agent at this address, and returns the result."""
     settings = Settings.parse({**RAW, "agent_port": port}, Secrets(read_token="t"), me="postgres-1")
-    with closing(Poller(settings, host, 1)) as session:
-        return Peers(settings)._fetch_status(session, replace(settings.peers[0], host=host))
+    results = []
+    peers = Peers(settings, lambda member, answer, at: results.append(answer))
+    peers._sessions[PRIMARY.name] = Poller(settings, host, 1)
+
+    def poll():
+        assert 0 < peers.poll(PRIMARY) <= PERIOD_S
+        return results.pop()
+
+    return poll
+
+
+def heard(host: str, port: int) -> object:
+    return poller(host, port)()
 
 
 @pytest.mark.parametrize(
@@ -58,12 +69,8 @@ def test_the_connection_is_closed_if_another_pod_has_the_address() -> None:
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Stranger) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        settings = Settings.parse(
-            {**RAW, "agent_port": server.server_port}, Secrets(read_token="t"), me="postgres-1"
-        )
-        member = replace(settings.peers[0], host="127.0.0.1")
-        session = Poller(settings, member.host, 1)
-        assert [Peers(settings)._fetch_status(session, member) for _ in range(2)] == [None, None]
+        poll = poller("127.0.0.1", server.server_port)
+        assert [poll(), poll()] == [None, None]
         server.shutdown()
     assert len(callers) == 2
 
@@ -75,23 +82,6 @@ def test_an_uncached_status_request_respects_its_timeout() -> None:
         began = time.monotonic()
         assert Peers(settings).fetch_status(replace(settings.peers[0], host="127.0.0.1"), 0.1) is None
         assert time.monotonic() - began < 1
-
-
-def test_a_requested_poll_calls_the_callback_once_per_peer(monkeypatch: pytest.MonkeyPatch) -> None:
-    news: list[str] = []
-    settings = Settings.parse(RAW, Secrets(read_token="t"), me="postgres-1")
-    peers = Peers(settings, news=lambda: news.append("news"))
-    monkeypatch.setattr(peers, "_fetch_status", lambda session, member, hold_s: None)
-    one, other = settings.peers
-    assert 0 < peers.poll(one) <= PERIOD_S
-    assert not news
-    peers.poll_now()
-    assert all(asked.is_set() for asked in peers.poll_events.values())
-    peers.poll(one)
-    peers.poll(one)
-    assert news == ["news"]
-    peers.poll(other)
-    assert news == ["news", "news"]
 
 
 EPOCH = Epoch(5)
@@ -143,7 +133,9 @@ def test_time_in_which_this_agent_was_paused_does_not_count_against_the_primary(
     ]
 
 
-def test_a_long_poll_does_not_count_as_time_since_the_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_pause_between_heartbeats_does_not_count_as_time_since_the_failure(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     tested = watcher([])
@@ -166,7 +158,7 @@ def test_statuses_cached_before_a_restore_are_discarded(monkeypatch: pytest.Monk
     assert peers.voter_statuses()[name] == answer
 
 
-def test_polls_share_one_connection_and_detect_when_the_agent_exits() -> None:
+def test_polls_of_an_older_agent_share_one_connection_and_detect_when_the_agent_exits() -> None:
     body = json.dumps(HEALTHY.to_json()).encode()
 
     def answer_twice(listener: socket.socket) -> None:
@@ -176,10 +168,9 @@ def test_polls_share_one_connection_and_detect_when_the_agent_exits() -> None:
                 connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
 
     listener = socket.create_server(("127.0.0.1", 0))
-    settings = replace(SETTINGS, agent_port=listener.getsockname()[1])
+    poll = poller(*listener.getsockname())
     agent = threading.Thread(target=answer_twice, args=(listener,), daemon=True)
     agent.start()
-    peers, session = Peers(settings), Poller(settings, "127.0.0.1", 5)
-    assert [peers._fetch_status(session, PRIMARY) for _ in range(2)] == [HEALTHY, HEALTHY]
+    assert [poll(), poll()] == [HEALTHY, HEALTHY]
     agent.join(5)
-    assert peers._fetch_status(session, PRIMARY) == Gone()
+    assert poll() == Gone()

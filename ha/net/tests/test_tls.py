@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -17,8 +17,16 @@ from ha.net.http import Answer, ConnectionFailed, Poller, RequestTimeout, Route,
 from ha.net.identity import IdentityCheck, Reply
 from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, mount, names_of
 
+LONG = "x" * 20_000
+"""A message of two TLS records."""
 ROUTES = [
-    Route("GET", "/status", lambda _: Answer(200, {"a": "ż"}), token="secret"),
+    Route(
+        "GET",
+        "/status",
+        lambda _: Answer(200, {"a": "ż"}),
+        token="secret",
+        subscribed=lambda link: nullcontext(link.send(LONG)),
+    ),
     Route("GET", "/identity", lambda _: Answer(200, {"host": "postgres-0.x"})),
     Route("GET", "/livez", lambda _: Answer(200, "ok")),
 ]
@@ -62,6 +70,8 @@ def test_adjacent_tls_modes_interoperate_during_a_rollout(pair: Pair, client: st
     assert call("GET", asking, "127.0.0.1", "status", 30).json() == {"a": "ż"}
     with closing(Poller(asking, "127.0.0.1", 30)) as poller:
         assert [poller.get("status"), poller.get("status")] == [{"a": "ż"}] * 2
+        with closing(poller.subscribe("status")[1]) as link:
+            assert link.receive(30) == [LONG]
     with closing(IdentityCheck(asking, Member("postgres-0.x"))) as identity:
         assert identity.check("127.0.0.1") is Reply.RIGHT
 

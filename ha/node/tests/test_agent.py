@@ -30,7 +30,7 @@ def test_every_background_task_tolerates_an_instance_without_postgresql(
     def unreachable(*_: object, **__: object) -> NoReturn:
         raise ConnectionFailed("refused")
 
-    monkeypatch.setattr(Poller, "get", unreachable)
+    monkeypatch.setattr(Poller, "_get", unreachable)
     monkeypatch.setattr(peers, "call", unreachable)
     monkeypatch.setattr(KubernetesApi, "_call", lambda *_: {})
     monkeypatch.setattr(Watchdog, "beat", lambda _: None)

@@ -24,7 +24,7 @@ MAX_THREADS = 20
 STARTERS = {"on_demand", "analyze"}
 """The tasks that only start threads."""
 DETECTORS = {"watchdog", "fence", "sampler", "prober", "login", "recovery", "write_check", "probe"}
-DETECTORS |= {"ask-postgres-0", "ask-postgres-2"}
+DETECTORS |= {"heartbeat", "ask-postgres-0", "ask-postgres-2"}
 GUARDS = {"archive", "wal_switch", "slots", "queries", "query_memory", "temp_files", "room", "priority"}
 GUARDS |= {"subscriptions"}
 ON_THE_VOLUME = {"write_check", "room", "temp_files", "priority", "archive"}

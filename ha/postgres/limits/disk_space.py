@@ -18,7 +18,6 @@ __all__ = [
     "Reserve",
     "disk_space_of",
     "is_disk_full_error",
-    "should_defer_for_space",
     "standby_with_more_space",
 ]
 
@@ -100,13 +99,6 @@ def standby_with_more_space(mine: DiskSpace | None, others: Mapping[str, DiskSpa
         return None
     able = {name: space.free for name, space in others.items() if space is not None and space.is_ample}
     return max(able, key=lambda name: (able[name], name), default=None)
-
-
-def should_defer_for_space(mine: DiskSpace | None, others: Mapping[str, DiskSpace | None]) -> bool:
-    """Return whether this instance is low on space and another is not. The other should then start the election."""
-    return (
-        mine is not None and mine.is_short and any(space and not space.is_short for space in others.values())
-    )
 
 
 def is_disk_full_error(error: OSError) -> bool:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from ha.quorum.candidacy import Next, count, next_try
 from ha.quorum.model.state import EARLIER, NO_EPOCH, Instance, State
 from ha.quorum.model.system import System
-from ha.quorum.next_action import Follow, Reclone, Release, StartElection, StepDown, rank, why_not_follow
+from ha.quorum.next_action import Follow, Reclone, Release, StartElection, StepDown, why_not_follow
 from ha.quorum.record import NEVER, Epoch, Lost, Position, Record
 from ha.quorum.recovery import Unlock, may_unlock
 from ha.quorum.sizes import largest, merged, sizes_of, sizes_that_count
@@ -207,7 +207,9 @@ class Healed:
         # Model the random back-off of rule 15, which lets other instances run between a failing candidate's attempts.
         pause = self._failed[i]
         due = i not in self.mute and self._quiet > pause
-        due = due and self._quiet > pause + rank(quorum, self._position(instance), peers)
+        rivals = (p for p in peers if p.whole and p.replayed and isinstance(p.memory, Record))
+        rank = sum((p.position, -p.ordinal) > (self._position(instance), -i) for p in rivals)
+        due = due and self._quiet > pause + rank
         match self.system.rules.decide(quorum, instance.record, self.facts(i), peers, election_due=due):
             case StepDown():
                 self.put(i, steps.step_down(instance))

@@ -13,11 +13,10 @@ from ha.quorum.next_action import (
     follow,
     may_take_over,
     next_action,
-    rank,
     release,
     why_not_follow,
 )
-from ha.quorum.record import GENESIS, Epoch, Lost, Memory, Position, Quorum, Record, Term
+from ha.quorum.record import GENESIS, Epoch, Lost, Memory, Quorum, Record, Term
 from ha.quorum.vote import Bound, Facts, Peer
 
 QUORUM = Quorum(2, 3, 1)
@@ -105,27 +104,6 @@ def test_an_instance_without_its_record_waits_for_all_others_and_a_primary() -> 
     assert isinstance(move(lost, ALONE, LEADER), Stay)
     assert isinstance(move(lost, ALONE, follower, replace(LEADER, leads=None)), Stay)
     assert isinstance(move(lost, ALONE, LEADER, Peer(1, ASKING)), Stay)
-
-
-AT = Position(Epoch(0), 100)
-
-
-def test_candidates_are_ranked_by_position_then_by_lowest_ordinal() -> None:
-    me = Quorum(1, 3, 1)
-    equal = [Peer(0, STANDBY, position=AT), Peer(2, STANDBY, position=AT)]
-    assert rank(me, AT, equal) == 1
-    assert rank(me, Position(Epoch(0), 101), equal) == 0
-    assert rank(me, Position(Epoch(0), 99), equal) == 2
-    assert rank(me, AT, [replace(equal[0], whole=False), Peer(2, Lost("torn"), position=AT)]) == 0
-
-
-def test_standbys_that_were_still_receiving_are_ranked_by_ordinal() -> None:
-    behind = Position(Epoch(0), 99)
-    first, last = Quorum(0, 3, 1), Quorum(2, 3, 1)
-    assert rank(first, AT, [Peer(2, STANDBY, position=behind, receiving=True)]) == 0
-    assert rank(last, AT, [Peer(0, STANDBY, position=behind, receiving=True)]) == 1
-    assert rank(last, AT, [Peer(0, STANDBY, replayed=False, receiving=True)]) == 1
-    assert rank(last, AT, [Peer(0, STANDBY, position=behind)]) == 0
 
 
 def test_only_the_last_followed_primary_may_request_a_switchover() -> None:

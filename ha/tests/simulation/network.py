@@ -1,13 +1,14 @@
-"""HTTP between the agents, over links that can be cut in one direction or both."""
+"""HTTP and links between the agents, over a network that can be cut in one direction or both."""
 
 from __future__ import annotations
 
 import json
+from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from ha.base.settings import Member, Settings
-from ha.net.http import Answer, ConnectionFailed, Interrupted, RequestTimeout, Response, Route
+from ha.net.http import Answer, ConnectionFailed, RequestTimeout, Response, Route, serve_link
 from ha.tests.simulation.scheduler import Scheduler, Task
 
 if TYPE_CHECKING:
@@ -26,12 +27,13 @@ class Exchange:
 
 
 class Network:
-    """The links between the nodes. `cuts` holds a (from, to) pair of ordinals for each fault that drops packets."""
+    """The paths between the nodes. `cuts` holds a (from, to) pair of ordinals for each fault that drops packets."""
 
     def __init__(self) -> None:
         self.cuts: list[tuple[int, int]] = []
         self.latency_s = 0.001
         self.open: list[Exchange] = []
+        self.links: list[Link] = []
 
     def carries(self, source: Node | None, target: Node | None) -> bool:
         """Return whether a packet gets from one node to the other."""
@@ -43,19 +45,10 @@ class Network:
         """Return whether packets get through in both directions."""
         return self.carries(one, other) and self.carries(other, one)
 
-    def request(
-        self,
-        client: Node | None,
-        server: Node,
-        route: str,
-        body: Any,
-        timeout_s: float,
-        *,
-        holds: bool = False,
-    ) -> Answer:
+    def request(self, client: Node | None, server: Node, route: str, body: Any, timeout_s: float) -> Answer:
         """Send a request such as "GET /status". Raises TimeoutError and ConnectionError."""
         scheduler, exchange = Scheduler.active, Exchange(client, server, route)
-        scheduler.call_in(self._delay_s(), lambda: self._deliver(exchange, body, holds))
+        scheduler.call_in(self.delay_s(), lambda: self._deliver(exchange, body))
         scheduler.wait(exchange.waiters, lambda: exchange.outcome, timeout_s)
         if isinstance(exchange.outcome, Answer):
             return exchange.outcome
@@ -66,11 +59,14 @@ class Network:
         for exchange in [one for one in self.open if one.server is server]:
             self.open.remove(exchange)
             self._respond(exchange, ConnectionResetError("Connection reset by peer"))
+        for link in [one for one in self.links if one.node is server]:
+            link.close()
 
-    def _delay_s(self) -> float:
+    def delay_s(self) -> float:
+        """Return how long a packet takes."""
         return self.latency_s * Scheduler.active.random.random()
 
-    def _deliver(self, exchange: Exchange, body: Any, holds: bool) -> None:
+    def _deliver(self, exchange: Exchange, body: Any) -> None:
         scheduler, client, server = Scheduler.active, exchange.client, exchange.server
         # If only the way back is cut, a request arrives if its connection was established in time.
         is_established = self.carries(server, client) or scheduler.random.random() < 0.5
@@ -81,8 +77,6 @@ class Network:
         route = server.routes[exchange.path]
 
         def handle() -> None:
-            if holds and route.hold is not None:
-                route.hold()
             answer = route.call(body)
             self.open.remove(exchange)
             self._respond(exchange, answer)
@@ -98,7 +92,7 @@ class Network:
                 exchange.outcome = outcome
                 Scheduler.active.notify(exchange.waiters)
 
-        Scheduler.active.call_in(self._delay_s(), arrive)
+        Scheduler.active.call_in(self.delay_s(), arrive)
 
 
 def here() -> Node:
@@ -106,11 +100,9 @@ def here() -> Node:
     return Scheduler.active.task.process.node
 
 
-def _request(host: str, route: str, body: Any, timeout_s: float, *, holds: bool = False) -> Answer:
+def _request(host: str, route: str, body: Any, timeout_s: float) -> Answer:
     cluster = here().cluster
-    return cluster.network.request(
-        here(), cluster.named(Member(host).name), route, body, timeout_s, holds=holds
-    )
+    return cluster.network.request(here(), cluster.named(Member(host).name), route, body, timeout_s)
 
 
 def serve(port: int, routes: list[Route], *_: Any, **__: Any) -> None:
@@ -140,11 +132,72 @@ class Poller:
     def close(self) -> None:
         """Do nothing."""
 
-    def get(self, path: str, hold_s: float = 0.0) -> Any:
+    def get(self, path: str) -> Any:
         """Return the response's body."""
-        try:
-            return _request(self._host, f"GET /{path}", None, self._timeout_s + hold_s, holds=hold_s > 0).body
-        except ConnectionResetError as error:
-            if hold_s:
-                raise Interrupted(str(error)) from error
-            raise
+        return _request(self._host, f"GET /{path}", None, self._timeout_s).body
+
+    def subscribe(self, path: str) -> tuple[Any, Link | None]:
+        """Return the response's body, and a link unless one of the agents has none."""
+        server = here().cluster.named(Member(self._host).name)
+        agent, body = server.agent, self.get(path)
+        if not (agent.is_alive and server.has_links and here().has_links):
+            return body, None
+        mine, theirs = Link(here()), Link(server)
+        mine.other, theirs.other = theirs, mine
+        routes = {(route.method, route.path): route for route in server.routes.values()}
+
+        def handle() -> None:
+            serve_link(theirs, routes["GET", f"/{path}"], "", routes)
+            theirs.close()
+
+        Scheduler.active.spawn(agent, "link", handle)
+        mine.send(None)
+        return body, mine
+
+
+class Link:
+    """Replaces ha.net.link.Link. Like TCP, it delivers in order, and repeats what a cut has dropped."""
+
+    other: Link
+
+    def __init__(self, node: Node) -> None:
+        self.node, self._network = node, node.cluster.network
+        self._network.links.append(self)
+        self._unsent: deque[Any] = deque()
+        self._arrived: list[Any] = []
+        self._waiters: list[Task] = []
+
+    def send(self, message: Any) -> None:
+        """Queue the message."""
+        self._unsent.append(message)
+        if len(self._unsent) == 1:
+            Scheduler.active.call_in(self._network.delay_s(), lambda: self._transmit(0.2))
+
+    def _transmit(self, again_s: float) -> None:
+        scheduler, other = Scheduler.active, self.other
+        # If only the way back is cut, data arrives until the congestion window is full.
+        has_window = self._network.carries(other.node, self.node) or (
+            again_s < 0.4 and scheduler.random.random() < 0.7
+        )
+        if self._network.carries(self.node, other.node) and has_window:
+            other._arrived += self._unsent
+            self._unsent.clear()
+            scheduler.notify(other._waiters)
+        elif again_s < 10:
+            scheduler.call_in(again_s, lambda: self._transmit(2 * again_s))
+        else:
+            self._arrived.append(EOFError)
+            scheduler.notify(self._waiters)
+
+    def receive(self, within_s: float) -> list[Any]:
+        """Return the messages that have arrived."""
+        Scheduler.active.wait(self._waiters, lambda: self._arrived, within_s)
+        if EOFError in self._arrived:
+            raise ConnectionResetError("the other agent has closed the link")
+        messages, self._arrived = self._arrived, []
+        return messages
+
+    def close(self) -> None:
+        """Close this end."""
+        self._network.links.remove(self)
+        self.send(EOFError)

@@ -30,7 +30,7 @@ from ha.tests.simulation.network import here
 from ha.tests.simulation.scheduler import Violation
 
 INERT = """
-Accepted AlterSystem Backups Certificate Databases DerivedParameters History Hosts InstallationState Maintenance
+AlterSystem Backups Certificate Databases DerivedParameters History Hosts InstallationState Maintenance
 MajorUpgrade Names Parameters Reaper Restoring RoleSecrets TrialStart WorkFolder activate begin_fresh_segment
 drop_unreached ensure_roles find_unreached for_each_pool identity_route keep_target keep_wal_level logical_slots
 partial_record read_table register_upstream registry render_config set_aside_data standby_floor
@@ -49,6 +49,7 @@ REPLACEMENTS: dict[str, Any] = {
     **dict.fromkeys(("LogicalSlots", "UnreachablePods", "Watchdog"), background.Idle),
     **dict.fromkeys(("KubernetesApi", "Pods"), rollout.Pods),
     "why_setting_is_needed": lambda volume: None,
+    "Accepted": lambda *_: None,
     "BackgroundTasks": background.FailoverTasks,
     "Decider": background.WatchedDecider,
     "Decisions": logging.NullHandler,
@@ -86,6 +87,7 @@ LIBRARIES = (
     (time, primitives.TIME),
     (threading, primitives.THREADING),
     (random, primitives.RANDOM),
+    (concurrent.futures.Future, primitives.OrderedFuture),
     (concurrent.futures.ThreadPoolExecutor, primitives.Executor),
 )
 OUTSIDE = {

@@ -62,6 +62,8 @@ class Schedule:
         self.scheduler.note(
             "scenario", f"{self.scenario.__name__}, {cluster.members} instances, timing {profile}"
         )
+        if self.scenario is not busy_failover and self.scheduler.random.random() < 0.15:
+            self.scheduler.random.choice(cluster.nodes).has_links = False
         if random.random() < 0.9:
             cluster.fill_volumes(random.choice(cluster.nodes))
         self.heal(steady_s=random.choice((0.5, 0.5, 7.0)))
@@ -178,6 +180,17 @@ def primary_fails(schedule: Schedule) -> None:
     fault = schedule.random.choice((*OUTAGES, *LOSSES))
     schedule.inject(fault, schedule.primary, lambda: schedule.await_new_primary(FAILOVER_S))
     schedule.expect_promotions(1, "needless failover")
+
+
+def busy_failover(schedule: Schedule) -> None:
+    """PostgreSQL is killed on the primary while every thread waits for a CPU, 300 ms on average."""
+    for node in schedule.cluster.nodes:
+        node.agent.lag_s = 0.6
+    schedule.scheduler.block(4.0)
+    schedule.cluster.primary.postgres.exit("SIGKILL")
+    schedule.await_new_primary(2 * FAILOVER_S)
+    for node in schedule.cluster.nodes:
+        node.agent.lag_s = 0.0
 
 
 def successor_fails(schedule: Schedule) -> None:
@@ -306,7 +319,8 @@ def chaos(schedule: Schedule) -> None:
 
 
 SCENARIOS: dict[Callable[[Schedule], None], int] = {
-    chaos: 42,
+    busy_failover: 3,
+    chaos: 39,
     primary_fails: 13,
     successor_fails: 10,
     standby_fails: 8,

@@ -71,6 +71,12 @@ def test_the_same_schedule_passes_without_the_bug(bug, scenario, first, check):
 
 
 @pytest.mark.deep
+def test_a_failover_on_busy_nodes_takes_one_election():
+    outcomes = [run(seed) for seed in islice(seeds_of(scenarios.busy_failover), 20)]
+    assert sum(not one.check and one.counts["elections"] == 1 for one in outcomes) >= 19
+
+
+@pytest.mark.deep
 def test_a_seed_gives_the_same_trace_in_another_process():
     seed = next(seeds_of(scenarios.successor_fails))
     command = [sys.executable, "-m", "ha.tests.simulation", "--seed", str(seed)]

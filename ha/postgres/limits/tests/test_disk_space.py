@@ -13,7 +13,6 @@ from ha.postgres.limits.disk_space import (
     Reserve,
     disk_space_of,
     is_disk_full_error,
-    should_defer_for_space,
     standby_with_more_space,
 )
 
@@ -61,21 +60,6 @@ def test_two_nearly_full_instances_do_not_switch_back_and_forth() -> None:
             there = standby_with_more_space(of(free), {"other": of(other)})
             back = standby_with_more_space(of(other), {"other": of(free)})
             assert there is None or back is None
-
-
-@pytest.mark.parametrize(
-    ("mine", "others", "outroomed"),
-    [
-        (of(100), {"a": of(512)}, True),
-        (of(100), {"a": of(511), "b": None}, False),
-        (of(512), {"a": of(9000)}, False),
-        (None, {"a": of(9000)}, False),
-    ],
-)
-def test_an_instance_low_on_space_defers_to_other_candidates(
-    mine: DiskSpace | None, others: dict[str, DiskSpace | None], outroomed: bool
-) -> None:
-    assert should_defer_for_space(mine, others) is outroomed
 
 
 def test_the_reserve_allocates_real_blocks_and_is_released_in_two_steps(tmp_path: Path) -> None:

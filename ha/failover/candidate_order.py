@@ -1,0 +1,66 @@
+"""Which standby starts the election. Every standby computes the same order from the same statuses.
+
+The order affects only downtime: the vote decides whether a candidate may become primary.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ha.base.settings import Member
+from ha.failover.election_timing import is_being_promoted
+from ha.postgres.monitoring.status import NodeStatus
+from ha.quorum.record import Position, Quorum, Record
+from ha.quorum.sizes import proposed
+from ha.quorum.timeline import position
+
+__all__ = ["rank"]
+
+SMALL_BACKLOG_BYTES = 1 << 20
+"""A standby replays this much WAL in milliseconds."""
+
+
+def rank(quorum: Quorum, me: NodeStatus, others: Sequence[NodeStatus]) -> int:
+    """Return how many of the other instances are better candidates than this standby.
+
+    A candidate must be able to win. Then one without replay lag is better, then one that would not soon switch over for
+    corrupt pages or for space, then one with more WAL, and then the lower ordinal.
+    """
+    voters = [me, *(one for one in others if one.in_recovery and one.whole and _is_voting(quorum, one))]
+    ends = {one.name: _wal_end(one) for one in voters}
+    # The status of a standby that still streams is behind the times. Otherwise each of two would rank itself first.
+    ends |= {one.name: max(ends[one.name], ends[me.name]) for one in voters if one.streaming}
+
+    def merit(one: NodeStatus) -> tuple[bool, bool, bool, bool, Position, int]:
+        votes = sum(end <= ends[one.name] for end in ends.values())
+        can_win = votes >= min(quorum.needed, len(voters))
+        is_short = one.disk_space is not None and one.disk_space.is_short
+        ordinal = Member(one.name).ordinal
+        return can_win, not _lags(one), not one.corrupt, not is_short, ends[one.name], -ordinal
+
+    rivals = (one for one in voters if not one.why_unfit and not _has_won(one, me))
+    return sum(merit(one) > merit(me) for one in rivals)
+
+
+def _is_voting(quorum: Quorum, one: NodeStatus) -> bool:
+    theirs = replace(quorum, ordinal=Member(one.name).ordinal)
+    return isinstance(one.memory, Record) and proposed(theirs, one.memory) is not None
+
+
+def _has_won(one: NodeStatus, me: NodeStatus) -> bool:
+    """Return whether a standby has had its turn. The wait for its promotion has a limit of its own."""
+    assert isinstance(one.memory, Record)
+    assert isinstance(me.memory, Record)
+    return is_being_promoted(one) and one.memory.leading > me.memory.floor
+
+
+def _wal_end(one: NodeStatus) -> Position:
+    """Return where a standby's WAL ends. Unlike the replay LSN, that is final as soon as streaming has ended."""
+    assert isinstance(one.memory, Record)
+    return Position(position(one.memory, one.lsn).epoch, max(one.lsn, one.received))
+
+
+def _lags(one: NodeStatus) -> bool:
+    """Return whether a standby has much WAL to replay. After a restart, the amount is not known."""
+    return not one.settled and (one.paused or not 0 <= one.received - one.lsn <= SMALL_BACKLOG_BYTES)

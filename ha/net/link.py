@@ -1,0 +1,76 @@
+"""A link: a lasting connection between two agents, on which each side sends JSON values, one on each line.
+
+A link begins as an HTTP request (http.py), so it has the same port, TLS and token. The client sends the first line.
+"""
+
+from __future__ import annotations
+
+import json
+import select
+import socket
+import ssl
+import threading
+import time
+from contextlib import suppress
+from typing import Any
+
+__all__ = ["Link"]
+
+MAX_BYTES = 1 << 20
+"""The longest message."""
+CHUNK_BYTES = 1 << 16
+"""More than a TLS record has, so that no decrypted byte stays in OpenSSL, where poll(2) would not see it."""
+UNACKNOWLEDGED_MS = 10_000
+"""The kernel closes a link whose other end has acknowledged nothing for this long, as on a node that has failed."""
+
+
+class Link:
+    """One end of a link. Any thread may send, and one thread receives and closes."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        connection.setblocking(False)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
+        self._connection, self._unparsed = connection, b""
+        # OpenSSL allows one thread at a time on a connection. No thread waits for the network while it holds the lock.
+        self._lock = threading.Lock()
+        self._readable = select.poll()
+        self._readable.register(connection, select.POLLIN)
+
+    def send(self, message: Any) -> None:
+        """Send without waiting. If that is not possible, the link breaks, which `receive` reports at both ends."""
+        line = json.dumps(message).encode() + b"\n"
+        with self._lock:
+            try:
+                self._connection.sendall(line)
+            except OSError:
+                with suppress(OSError):
+                    # SSLSocket.shutdown would turn TLS off for what is left to read.
+                    socket.socket.shutdown(self._connection, socket.SHUT_RDWR)
+
+    def receive(self, within_s: float) -> list[Any]:
+        """Return all messages that have arrived, or none after `within_s`. Raises OSError if the link is broken."""
+        deadline = time.monotonic() + within_s
+        while self._readable.poll(max(0.0, deadline - time.monotonic()) * 1000):
+            self._read()
+            *lines, self._unparsed = self._unparsed.split(b"\n")
+            if len(self._unparsed) > MAX_BYTES:
+                raise ConnectionAbortedError("a message is too long")
+            if lines:
+                try:
+                    return [json.loads(line) for line in lines]
+                except (ValueError, RecursionError) as error:
+                    raise ConnectionAbortedError("a message is not JSON") from error
+        return []
+
+    def _read(self) -> None:
+        with self._lock, suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            while len(self._unparsed) <= MAX_BYTES:
+                if not (chunk := self._connection.recv(CHUNK_BYTES)):
+                    raise ConnectionResetError("the other agent has closed the link")
+                self._unparsed += chunk
+
+    def close(self) -> None:
+        """Close the connection. Later messages are dropped."""
+        with self._lock:
+            self._connection.close()
