@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from ha.base.settings import CONFIG
-from ha.failover.rollout_order import Pods
 from ha.net import tls
 from ha.net.kubernetes import ApiError
+from ha.pods.rollout_order import Pods
 
 __all__ = ["EXPECTED", "READABLE", "MissingObjects"]
 

@@ -36,6 +36,7 @@ from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
 from ha.site.decide import SiteAction
 from ha.site.site import Site
+from ha.upgrade.link_standby import link_or_clone
 
 __all__ = ["FAILURES", "Executor"]
 
@@ -273,7 +274,10 @@ class Executor:
         plan = rejoin.planned
         assert plan is not None
         try:
-            self._instance.resync.run(plan)
+            if plan.way is RejoinMethod.LINK:
+                link_or_clone(self._instance, plan)
+            else:
+                self._instance.resync.run(plan)
         except Exception as error:  # noqa: BLE001 - without the back-off, any error would repeat the clone at once
             return rejoin.done(plan, error)
         if is_data_unusable(now):

@@ -11,6 +11,7 @@ from typing import Any
 from ha.backup.backups import Backups
 from ha.backup.installation_state import InstallationState
 from ha.backup.restore_from_backup import Restoring
+from ha.backup.restore_in_place import InPlaceRestore
 from ha.base.names import named
 from ha.base.process import Heartbeat
 from ha.base.settings import Member, Settings
@@ -29,13 +30,12 @@ from ha.failover.peers import Peers
 from ha.failover.phases import Phases
 from ha.failover.rejoin import Rejoin
 from ha.failover.resizing import Plan, plan
-from ha.failover.restore_in_place import InPlaceRestore
 from ha.failover.resync import Resync
-from ha.failover.rollout_order import reported_limits
 from ha.failover.status_feed import StatusFeed
 from ha.failover.switchover import Switchover
 from ha.net.kubernetes import KubernetesApi
 from ha.net.reachability import Reachability
+from ha.pods.rollout_order import reported_limits
 from ha.postgres.config.additions import Additions
 from ha.postgres.config.derived_parameters import DerivedParameters
 from ha.postgres.data_directory import Volume
@@ -119,7 +119,9 @@ class Instance:
             self.installation,
             lambda: self.declared.now.backup,
         )
-        self.in_place_restore = InPlaceRestore(self.voter, self.actions, self.volume, self.peers)
+        self.in_place_restore = InPlaceRestore(
+            self.voter, self.volume, self.actions.stop, self.peers.forget, self.actions.beat
+        )
         self.set_aside = SetAsideReport(settings.me, settings.volume)
         self.back_off = ElectionBackOff()
         self.campaign = Campaign(settings, self.voter, self.actions, self.peers, self.phases)

@@ -31,7 +31,7 @@ def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | No
         return None
     if not 0 < primary.started_with <= member.ordinal or not is_confirmed(primary):
         return None
-    # A major upgrade changes the system identifier. The instance then links its files or is cloned (resync.py).
+    # A major upgrade changes the system identifier. The instance then links its files or is cloned.
     is_outdated = 0 < me.major < primary.major
     if me.system_id and primary.system_id and me.system_id != primary.system_id and not is_outdated:
         return "its data has another system identifier"

@@ -1,4 +1,4 @@
-"""Run the rewind, upgrade or clone that a rejoining instance has planned.
+"""Run the rewind or clone that a rejoining instance has planned.
 
 See failover.md, rules 11 and 12. A clone may take hours, and an election may need this instance's vote meanwhile. So
 neither a clone nor a rewind holds the vote lock. If the primary fails while the old data is still intact, either is
@@ -44,8 +44,6 @@ from ha.quorum.record import Epoch, Memory, Record
 from ha.quorum.timeline import RejoinMethod, fork_point
 from ha.quorum.vote import Facts
 from ha.quorum.vote_record import Voter
-from ha.upgrade.catalog_archive import CannotLink, CatalogArchive
-from ha.upgrade.work_folder import WorkFolder
 
 __all__ = ["NotEnoughSpace", "Resync", "why_abandon"]
 
@@ -119,8 +117,6 @@ class Resync:
         why_stop = partial(self._why_abandon, plan, ConditionTimer(), ConditionTimer())
         if plan.way is RejoinMethod.REWIND and self._rewind(plan, why_stop):
             return
-        if plan.way is RejoinMethod.LINK and self._link(plan):
-            return
         if not self.use_site_copy():
             self._copy(plan, why_stop)
         if not plan.no_copy:
@@ -183,37 +179,9 @@ class Resync:
             self._actions.sampler.idle("starting", f"clone from {plan.primary}")
             return False
         with self._voter.locked():
-            self._record(plan)
+            self.record(plan)
             # pg_rewind verifies no page that it copies. They replace only diverged pages, which could not be kept.
             self._scan.verify_files_written_since(began)
-        return True
-
-    def _link(self, plan: Plan) -> bool:
-        """Upgrade the data to the primary's major version with hard links, and return whether that was possible."""
-        work, source = WorkFolder(self._volume, self._actions.beat), self._settings.member(plan.primary)
-        archive, hold = (
-            CatalogArchive(work),
-            partial(self._settings.failpoints.hold, "hold-in-upgrade", work.beat),
-        )
-        try:
-            with closing(connect_to(self._settings, source)) as session:
-                archive.fetch(session)
-            archive.link(plan.system_id)
-            with self._voter.locked():
-                if why := why_not_follow(self._voter.record, plan.epoch):
-                    raise Abandoned(why)
-                log.info("decision link: the data now has the major version of %s", plan.primary)
-                work.swap(between=hold)
-                self._record(plan)
-        except (CannotLink, CommandFailed, OSError) as error:
-            log.warning("decision clone: the upgrade with hard links failed: %s", error)
-            self._actions.sampler.idle("starting", f"clone from {plan.primary}")
-            work.recover()
-            return False
-        except BaseException:
-            work.recover()
-            raise
-        # Clients wait for this standby, so the old data is removed only once it streams.
         return True
 
     def _ensure_space(self, plan: Plan) -> None:
@@ -315,10 +283,11 @@ class Resync:
             if plan.no_copy:
                 self._set_aside(plan.no_copy)
             adopt(self._volume)
-            self._record(plan)
+            self.record(plan)
             return True
 
-    def _record(self, plan: Plan) -> None:
+    def record(self, plan: Plan) -> None:
+        """Record that the data now has the primary's history. The caller holds the vote lock."""
         memory = self._voter.record
         assert isinstance(memory, Record)
         self._voter.persist(adopted(memory, plan.history))

@@ -24,12 +24,11 @@ from ha.corruption.report import corruption_families
 from ha.decider.loop import Decider
 from ha.decider.requests import PrimaryLost, Reply, RestoreStep, SwitchoverRequest, TakeOver, Unlock, Upgrade
 from ha.decider.state import State
-from ha.failover.blocks import Block, block_family
 from ha.failover.instance import Instance
-from ha.failover.major_upgrade import MajorUpgrade, Request
 from ha.net.certificate_reload import expiry
 from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.net.identity import identity_route
+from ha.pods.blocks import Block, block_family
 from ha.postgres.monitoring.disk_activity import agent_waits_for_disk
 from ha.postgres.monitoring.status import ROLES, NodeStatus
 from ha.postgres.replication import register_upstream
@@ -37,6 +36,7 @@ from ha.postgres.version import wanted_major
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.vote import answer_to_json, request_from_json
 from ha.site.report import families as site_families
+from ha.upgrade.major_upgrade import MajorUpgrade, Request
 
 __all__ = ["families", "readiness", "routes", "state_family"]
 

@@ -17,9 +17,7 @@ from ha.base.terminations import Reason
 from ha.base.timeouts import TICK_S, DetectionTimes
 from ha.corruption.scan import POLL_S as SCAN_POLL_S
 from ha.databases.maintenance import Maintenance
-from ha.failover.absent_instances import AWAY, AbsenceAnnotation, absent_names
 from ha.failover.acknowledged_wal import next_acknowledged
-from ha.failover.blocks import Block, Marks, find_blocks
 from ha.failover.dead_walsenders import DeadWalsenders
 from ha.failover.decision_log import History
 from ha.failover.election_timing import PrimaryState
@@ -28,12 +26,14 @@ from ha.failover.fencing import Fencing
 from ha.failover.instance import Instance
 from ha.failover.non_voting import NonVotingInstances
 from ha.failover.peers import PERIOD_S
-from ha.failover.rollout_order import LAST, Pods, RolloutOrder
-from ha.failover.unreachable_pods import UnreachablePods
 from ha.failover.watchdog import BEAT_S, NO_PID, Watchdog
 from ha.net.certificate_reload import Certificate
 from ha.net.dead_clients import DeadClients
 from ha.node.data_annotations import DataAnnotations
+from ha.pods.absent_instances import AWAY, AbsenceAnnotation, absent_names
+from ha.pods.blocks import Block, Marks, find_blocks
+from ha.pods.rollout_order import LAST, Pods, RolloutOrder
+from ha.pods.unreachable_pods import UnreachablePods
 from ha.postgres import subscriptions
 from ha.postgres.config.derived_parameters import QueryLimits
 from ha.postgres.config.settings_parameters import FollowSettings

@@ -1,1 +1,1 @@
-"""The parts of a major version upgrade. ha/failover/major_upgrade.py runs them (docs/design/major-upgrade.md)."""
+"""A major version upgrade (docs/design/major-upgrade.md). Start reading at major_upgrade.py."""

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
-from ha.failover.absent_instances import AWAY
+from ha.pods.absent_instances import AWAY
 from synth.output import write
 from synth.settings.load import load
 from synth.settings.quantity import cpu_cores, memory_bytes, memory_mb

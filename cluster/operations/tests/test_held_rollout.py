@@ -3,8 +3,8 @@
 import pytest
 
 from cluster.operations.held_rollout import ANNOTATIONS, held_rollouts
-from ha.failover.absent_instances import AWAY
-from ha.failover.rollout_order import LAST
+from ha.pods.absent_instances import AWAY
+from ha.pods.rollout_order import LAST
 
 SET = {"kind": "StatefulSet", "metadata": {"name": "postgres"}, "status": {"updateRevision": "new"}}
 HELD = {LAST: "true", AWAY: ""}

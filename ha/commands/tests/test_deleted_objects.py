@@ -9,8 +9,8 @@ import pytest
 
 from ha.commands import missing_objects, renew_certificate
 from ha.commands.missing_objects import MissingObjects
-from ha.failover.rollout_order import Pods
 from ha.net import tls
+from ha.pods.rollout_order import Pods
 
 JOBS = {"tls": "jobs/first", "tls-copy": "jobs/second"}
 NEEDED = ("services/pgpool", "statefulsets/postgres", "deployments/pgpool", "configmaps/ha")

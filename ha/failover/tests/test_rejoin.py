@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -31,6 +32,7 @@ from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
 from ha.quorum.vote_record import quorum_of
 from ha.tests.stand_ins import World
+from ha.upgrade import link_standby
 
 SETTINGS = Settings.parse(RAW, Secrets(), me="postgres-1")
 FIRST = GENESIS.history
@@ -326,9 +328,10 @@ def test_a_standby_that_cannot_link_its_files_is_cloned(
     def link(*_: Any) -> None:
         raise PermissionError("the file system has no hard links")
 
-    monkeypatch.setattr(resync.CatalogArchive, "fetch", lambda *_: None)
-    monkeypatch.setattr(resync.CatalogArchive, "link", link)
-    copying.instance.resync.run(replace(PLAN, way=RejoinMethod.LINK))
+    monkeypatch.setattr(link_standby.CatalogArchive, "fetch", lambda *_: None)
+    monkeypatch.setattr(link_standby.CatalogArchive, "link", link)
+    monkeypatch.setattr(link_standby, "connect_to", lambda *_: SimpleNamespace(close=lambda: None))
+    link_standby.link_or_clone(copying.instance, replace(PLAN, way=RejoinMethod.LINK))
     assert (copying.data, copying.volume.whole) == ("new", True)
 
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
-from ha.failover import rollout_order
-from ha.failover.absent_instances import AWAY
-from ha.failover.rollout_order import LAST, Pod
 from ha.net.kubernetes import ApiError
+from ha.pods import rollout_order
+from ha.pods.absent_instances import AWAY
+from ha.pods.rollout_order import LAST, Pod
 from ha.tests.simulation.fakes import take
 from ha.tests.simulation.network import here
 from ha.tests.simulation.scheduler import Scheduler

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from ha.failover import major_upgrade
 from ha.postgres.limits.disk_space import MB, DiskSpace
+from ha.upgrade import major_upgrade
 from ha.upgrade.estimates import Counts, Trial, count_objects, expected_wait_s, needed_bytes, time_limit_s
 
 SMALL = Counts(databases=4, relations=300, large_objects=0)

@@ -1,4 +1,4 @@
-"""The admission policy that makes a rollout replace the primary's pod last (ha/failover/rollout_order.py)."""
+"""The admission policy that makes a rollout replace the primary's pod last (ha/pods/rollout_order.py)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The admission policy that pauses a rollout while another voting instance is down.
 
-Each agent lists the instances that are down in an annotation on its own pod (ha/failover/absent_instances.py), and the
+Each agent lists the instances that are down in an annotation on its own pod (ha/pods/absent_instances.py), and the
 policy keeps the StatefulSet controller from deleting such a pod. Up to Kubernetes 1.36, the controller does not check
 the other pods of a Parallel StatefulSet itself. It retries when the annotation changes.
 

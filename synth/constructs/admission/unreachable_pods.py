@@ -1,4 +1,4 @@
-"""The instances' right to take unreachable pods out of their Services (ha/failover/unreachable_pods.py).
+"""The instances' right to take unreachable pods out of their Services (ha/pods/unreachable_pods.py).
 
 RBAC cannot limit that right to the pooler and demo application pods, because their names are generated. So a policy
 limits it, and both are in the same file of dist/: the right is never installed without the policy.

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from ha.failover.absent_instances import absent_names
-from ha.failover.rollout_order import LAST, Pod, Pods, RolloutOrder, Step, next_step, reported_limits
 from ha.failover.switchover import candidates, with_higher_limits
 from ha.net.kubernetes import ApiError
+from ha.pods.absent_instances import absent_names
+from ha.pods.rollout_order import LAST, Pod, Pods, RolloutOrder, Step, next_step, reported_limits
 from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch
 

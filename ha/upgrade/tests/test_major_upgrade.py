@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from ha.decider.tests.test_standby import ALONE, LEADER
-from ha.failover.major_upgrade import MajorUpgrade
 from ha.failover.non_voting import why_foreign
 from ha.failover.rejoin import choose_rejoin_method
 from ha.failover.start_decision import Resume, StartStandby, decide_start
@@ -15,6 +14,7 @@ from ha.quorum.record import Epoch, Record, Term
 from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY
+from ha.upgrade.major_upgrade import MajorUpgrade
 
 NEW = Epoch(32)
 UPGRADED = replace(

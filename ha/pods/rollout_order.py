@@ -6,7 +6,7 @@ controller's deletion (synth/constructs/admission/primary_last.py). When the con
 evicts the remaining standbys one at a time, and then clears the annotation.
 
 Whenever the API server refuses a step, the primary clears the annotation, and the rollout goes on in Kubernetes' order.
-If it cannot even do that, the status names the command that does (ha/failover/blocks.py).
+If it cannot even do that, the status names the command that does (ha/pods/blocks.py).
 """
 
 from __future__ import annotations

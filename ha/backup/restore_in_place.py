@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Callable
 
 from ha.backup.restore_from_backup import RecoveryTarget, keep_target
-from ha.failover.actions import Actions
-from ha.failover.peers import Peers
 from ha.postgres.data_directory import Volume
 from ha.postgres.data_removal import ByOperator, NoKnownCopy, remove_data, set_aside_data
 from ha.quorum.record import Record
@@ -27,11 +26,16 @@ HOLD_S = 90.0
 class InPlaceRestore:
     """Runs the two steps. The state between them need not survive a restart of the agent."""
 
-    def __init__(self, voter: Voter, actions: Actions, volume: Volume, peers: Peers) -> None:
-        self._voter = voter
-        self._actions = actions
-        self._volume = volume
-        self._peers = peers
+    def __init__(
+        self,
+        voter: Voter,
+        volume: Volume,
+        stop_postgres: Callable[[str], None],
+        forget_peers: Callable[[], None],
+        beat: Callable[[], None],
+    ) -> None:
+        self._voter, self._volume, self._beat = voter, volume, beat
+        self._stop_postgres, self._forget_peers = stop_postgres, forget_peers
         self._until = 0.0
 
     @property
@@ -44,7 +48,7 @@ class InPlaceRestore:
         with self._voter.locked():
             self._until = time.monotonic() + HOLD_S
             log.warning("decision stop: an operator has started a restore")
-            self._actions.stop("the cluster is being restored")
+            self._stop_postgres("the cluster is being restored")
 
     def release(self) -> None:
         """Allow PostgreSQL to start again, because the restore was aborted."""
@@ -60,10 +64,10 @@ class InPlaceRestore:
                 return "PostgreSQL was not stopped for this restore, or the stop has expired"
             record = self._voter.record
             keep_target(self._volume, target, record.lineage if isinstance(record, Record) else "")
-            self._volume.give_up(NoKnownCopy("`ha restore` replaces it with a backup"), self._actions.beat)
+            self._volume.give_up(NoKnownCopy("`ha restore` replaces it with a backup"), self._beat)
             self._voter.load(empty=True)
             # A cached status may still show the old primary. Following it would create a vote record for the old data.
-            self._peers.forget()
+            self._forget_peers()
             log.warning("decision restore: %s to %s", target.lineage, target.at)
             self._until = 0.0
         return None
@@ -71,4 +75,4 @@ class InPlaceRestore:
     def forget(self) -> None:
         """Delete all data that is set aside. Raises OSError."""
         for data in set_aside_data(self._volume.root):
-            remove_data(data, ByOperator("ha restore --done"), self._actions.beat)
+            remove_data(data, ByOperator("ha restore --done"), self._beat)

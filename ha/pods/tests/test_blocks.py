@@ -6,13 +6,13 @@ from dataclasses import replace
 import pytest
 
 from ha.commands.status import Report
-from ha.failover.absent_instances import AWAY
-from ha.failover.blocks import Marks, block_family, find_blocks
-from ha.failover.rollout_order import LAST
-from ha.failover.unreachable_pods import ServicePod
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.node.agent import Agent
 from ha.node.api import Endpoints
+from ha.pods.absent_instances import AWAY
+from ha.pods.blocks import Marks, block_family, find_blocks
+from ha.pods.rollout_order import LAST
+from ha.pods.unreachable_pods import ServicePod
 
 ME, TODO = "postgres-2", ServicePod("todo-a", "a", 8000, is_ready=False)
 SILENT, ROLLOUT = ("api_server", ME), ("rollout", ME)

@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from ha.base.failpoints import OFF
-from ha.failover.unreachable_pods import (
+from ha.net.kubernetes import ApiError, KubernetesApi
+from ha.pods.unreachable_pods import (
     RENEW_S,
     UNREACHABLE,
     Action,
@@ -16,7 +17,6 @@ from ha.failover.unreachable_pods import (
     decide,
     pods_of,
 )
-from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.monitoring.status import NodeStatus
 from synth.constructs.admission.unreachable_pods import EXPIRY_S
 

@@ -2,7 +2,7 @@
 
 pg_upgrade begins the new WAL above the end of the old. To an election the new data is therefore WAL of the old epoch
 that no standby has acknowledged. Either it wins, or a clone replaces it, and neither loses an acknowledged write
-(docs/design/major-upgrade.md). The standbys' side is in resync.py.
+(docs/design/major-upgrade.md). The standbys' side is in link_standby.py.
 """
 
 from __future__ import annotations

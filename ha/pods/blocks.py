@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
-from ha.failover.unreachable_pods import ServicePod
 from ha.net.http import PREFIX
+from ha.pods.unreachable_pods import ServicePod
 
 __all__ = ["SILENT_S", "WAITING_S", "Block", "Marks", "block_family", "find_blocks"]
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from ha.failover.absent_instances import AWAY, RETRY_S, SETTLED_S, AbsenceAnnotation, absent_names
 from ha.net.kubernetes import ApiError, KubernetesApi
+from ha.pods.absent_instances import AWAY, RETRY_S, SETTLED_S, AbsenceAnnotation, absent_names
 from ha.postgres.monitoring.status import Answers, NodeStatus
 from ha.quorum.record import Epoch
 
