@@ -90,7 +90,9 @@ def decide(
 def pods_of(endpoints: Mapping[str, Any], port_name: str) -> list[ServicePod]:
     """Return the pods in an Endpoints object, which omits terminating pods; none if it is a user's own Service."""
     labels = endpoints.get("metadata", {}).get("labels", {})
-    if labels.get("app.kubernetes.io/managed-by") != "kube-flask":
+    # Helm overwrites the label managed-by.
+    is_part = labels.get("app.kubernetes.io/part-of", "").endswith("kube-flask")
+    if labels.get("app.kubernetes.io/managed-by") != "kube-flask" and not is_part:
         return []
     return [
         ServicePod(pod["name"], one["ip"], port["port"], key == "addresses", pod.get("uid", ""))

@@ -86,6 +86,12 @@ def test_only_the_pods_of_our_own_services_are_tested():
     assert pods_of(endpoints([A, B], manager="Helm"), "agent") == []
 
 
+def test_our_service_is_recognized_after_helm_has_relabelled_it():
+    installed = endpoints([OUT, B], manager="Helm")
+    installed["metadata"]["labels"]["app.kubernetes.io/part-of"] = "shop-kube-flask"
+    assert pods_of(installed, "agent") == [B, OUT]
+
+
 class Api(KubernetesApi):
     def __init__(self, *answers):
         self.answers, self.patches, self.events, self.conditions = list(answers), [], [], []
