@@ -9,6 +9,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from synth.helm.output import NAMESPACE, default_folder, write_chart
 from synth.output import write
 from synth.settings import Settings
 from synth.settings.default_file import settings_files
@@ -48,10 +49,17 @@ def main(
         help="override one setting, such as postgres.nodes=5; may be repeated",
     )
     parser.add_argument(
+        "--format",
+        choices=("manifests", "helm"),
+        default="manifests",
+        help="helm writes a chart in which the settings are fixed (default: manifests)",
+    )
+    parser.add_argument(
         "--out",
         type=Path,
         metavar="DIR",
-        help="output folder (default: $CDK8S_OUTDIR, else dist); - prints to stdout, for `kubectl apply -f -`",
+        help="output folder (default: $CDK8S_OUTDIR, else dist; for a chart, charts/[NAME-]kube-flask); "
+        "- prints to stdout, for `kubectl apply -f -`",
     )
     parser.add_argument(
         "--allow-failpoints",
@@ -73,11 +81,18 @@ def main(
         sets = [one.encode(errors="surrogateescape").decode(errors="surrogateescape") for one in args.sets]
         files = settings_files("synth", args.settings, args.preset) if reads_my_yaml else args.settings
         settings = load_with_published_images(args.preset, files, [*sets, *allowed])
-        if str(out) == "-":
+        if args.format == "helm":
+            if str(out) == "-":
+                raise UsageError("--out -: a chart needs a folder; `helm template` prints its manifests")
+            # The first load has reported errors and warnings in the user's own terms.
+            sets += [*allowed, f"namespace={NAMESPACE}"]
+            settings = load_with_published_images(args.preset, files, sets, lambda warning: None)
+            out = args.out or default_folder(settings)
+        elif str(out) == "-":
             # Manifests are UTF-8 in every locale.
             sys.stdout.buffer.write(stream(settings).encode())
             return 0
-        names = write(settings, out)
+        names = (write_chart if args.format == "helm" else write)(settings, out)
     except (UsageError, ToolchainError) as error:
         print(typed(f"synth: {error}"), file=sys.stderr)
         return 2

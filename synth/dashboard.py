@@ -19,7 +19,7 @@ from typing import Any
 from synth.dashboard_panels import PHASES, PLAIN, ROWS, Colors, Panel
 from synth.settings.monitoring import NAME_LABEL
 
-__all__ = ["COLUMNS", "PHASES", "ROWS", "Json", "Panel", "dashboard", "files", "main"]
+__all__ = ["COLUMNS", "PHASES", "ROWS", "Json", "Panel", "dashboard", "files", "main", "uid"]
 
 Json = dict[str, Any]
 COLUMNS = 24
@@ -41,17 +41,24 @@ data:
 """
 
 
+def uid(namespace: str, name: str) -> str:
+    """Return the uid of a deployment's dashboard. The Helm chart's template objects.yaml computes the same."""
+    # A uid has at most 40 characters, and Grafana's provisioning rejects two dashboards with the same uid or title.
+    return f"kube-flask-{hashlib.sha256(_deployment(namespace, name).encode()).hexdigest()[:16]}"
+
+
+def _deployment(namespace: str, name: str) -> str:
+    return "/".join(filter(None, (namespace, name)))
+
+
 def dashboard(namespace: str = "", name: str = "", colors: Colors | None = None) -> Json:
     """Return Grafana's JSON model for one deployment or, without a namespace, for the one that the viewer selects.
 
     `colors` replaces the thresholds of some panels, which are otherwise those for the default settings.
     """
-    # A uid has at most 40 characters, and Grafana's provisioning rejects two dashboards with the same uid or title.
-    deployment = "/".join(filter(None, (namespace, name)))
-    digest = hashlib.sha256(deployment.encode()).hexdigest()[:16]
     return {
-        "uid": f"kube-flask-{digest}" if namespace else "kube-flask",
-        "title": f"kube-flask: {deployment}" if namespace else "kube-flask",
+        "uid": uid(namespace, name) if namespace else "kube-flask",
+        "title": f"kube-flask: {_deployment(namespace, name)}" if namespace else "kube-flask",
         "tags": ["postgresql"],
         "schemaVersion": 39,
         "graphTooltip": 1,

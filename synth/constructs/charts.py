@@ -33,10 +33,14 @@ CHARTS: tuple[tuple[str, AddPart], ...] = tuple(
 """Each file's name, with the function that adds its objects to a chart."""
 
 
-def build(settings: Settings, folder: Path) -> None:
+def build(
+    settings: Settings,
+    folder: Path,
+    construct: type[postgres_cluster.PostgresCluster] = postgres_cluster.PostgresCluster,
+) -> None:
     """Write one file per part that has objects into the folder, which must exist."""
     chart = Chart(App(outdir=str(folder)), "kube-flask")
-    cluster = postgres_cluster.PostgresCluster(chart, "database", settings)
+    cluster = construct(chart, "database", settings)
     parts = dict(cluster.parts)
     if settings.todo.enabled:
         parts |= todo_app.TodoApp(chart, "application", cluster).parts

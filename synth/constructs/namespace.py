@@ -18,7 +18,7 @@ from synth.constructs.admission.unreachable_pods import add_unreachable_pods_pol
 from synth.constructs.metadata import namespace_labels, platform_annotation
 from synth.settings import Settings
 
-__all__ = ["add_namespace"]
+__all__ = ["add_namespace", "add_policies_without_namespace"]
 
 
 def add_namespace(chart: Construct, settings: Settings) -> None:
@@ -35,6 +35,18 @@ def add_namespace(chart: Construct, settings: Settings) -> None:
     add_immutable_settings_policies(chart, settings)
     add_one_platform_policy(chart, settings)
     add_namespace_deletion_policy(chart, settings)
+    _add_agent_policies(chart, settings)
+
+
+def add_policies_without_namespace(chart: Construct, settings: Settings) -> None:
+    """Add the admission policies for a namespace that belongs to an application, whose deletion they leave alone."""
+    if settings.cluster_scoped:
+        add_immutable_settings_policies(chart, settings)
+        add_one_platform_policy(chart, settings, has_namespace=False)
+        _add_agent_policies(chart, settings)
+
+
+def _add_agent_policies(chart: Construct, settings: Settings) -> None:
     add_primary_last_policy(chart, settings)
     add_rollout_policy(chart, settings)
     add_secret_copies_policy(chart, settings)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -62,7 +63,7 @@ class PostgresCluster(PartsConstruct):
             refuse_unusable(loaded, Path(app.outdir), "the app's outdir")
         _check_same_name(chart, loaded)
         self._warns_of_namespace = not chart.namespace
-        super().__init__(scope, id, loaded, PARTS)
+        super().__init__(scope, id, loaded, self._part_builders())
         self._refuse_unmatched_patches()
         self._secrets: dict[str, ISecret] = {}
         self._parts["namespace"] = [
@@ -158,6 +159,9 @@ class PostgresCluster(PartsConstruct):
             self._warn_of_namespace()
             self._secrets[role] = Secret.from_secret_name(self, f"role-{role}", self._secret_name(role))
         return self._secrets[role]
+
+    def _part_builders(self) -> Mapping[str, AddPart]:
+        return PARTS
 
     def _warn_of_namespace(self) -> None:
         """Warn once if the chart's other objects may end up in a namespace without the roles' Secrets."""

@@ -61,10 +61,16 @@ RESOURCES = {
 }
 
 
-def add_one_platform_policy(chart: Construct, settings: Settings) -> None:
-    """Add the policy that allows only one deployment per namespace and name."""
+def add_one_platform_policy(chart: Construct, settings: Settings, *, has_namespace: bool = True) -> None:
+    """Add the policy that allows only one deployment per namespace and name.
+
+    has_namespace: the manifests contain the Namespace. A Helm chart does not, and Helm overwrites `managed-by`.
+    """
     rules = [rule(group, resources, "CREATE", "UPDATE") for group, resources in RESOURCES.items()]
-    if settings.name:
+    if not has_namespace:
+        labels = {"app.kubernetes.io/part-of": settings.part_of}
+        variables = VARIABLES | {"there": "variables.before"}
+    elif settings.name:
         labels = {"app.kubernetes.io/managed-by": "kube-flask"}
         variables = VARIABLES | {"there": "variables.before"}
     else:

@@ -1,0 +1,1 @@
+"""`kube-flask synth --format helm`: the manifests as a Helm chart."""

@@ -1,0 +1,87 @@
+"""The objects of the Helm chart: those of dist/ without the Namespace, and the pod of `helm test`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from cdk8s import App, Chart, Yaml
+from cdk8s_plus_33 import k8s
+from constructs import Construct
+
+from synth.constructs.charts import build
+from synth.constructs.metadata import object_metadata, pod_metadata
+from synth.constructs.namespace import add_policies_without_namespace
+from synth.constructs.network_policies import CLIENT
+from synth.constructs.parts import AddPart
+from synth.constructs.patches import apply_patches
+from synth.constructs.pod import container_resources, pod_spec
+from synth.constructs.postgres_cluster import PARTS, PostgresCluster
+from synth.constructs.role_secrets import first_host
+from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from synth.constructs.tls_volume import tls_mounts, tls_query, tls_volumes
+from synth.settings import Settings
+from synth.settings.ports import PORT
+
+__all__ = ["build_objects"]
+
+TEST = "helm-test"
+LOG_IN = (
+    'for url; do echo "$url"; psql --no-psqlrc --no-password --command="SELECT version()" -At "$url"; done'
+)
+
+
+class ClusterInRelease(PostgresCluster):
+    """A cluster in a namespace that it does not own: `helm uninstall` would delete a Namespace with all data."""
+
+    def _part_builders(self) -> Mapping[str, AddPart]:
+        return PARTS | {"namespace": add_policies_without_namespace}
+
+
+def build_objects(settings: Settings, folder: Path) -> None:
+    """Write the manifests into the folder, which must exist."""
+    build(settings, folder, ClusterInRelease)
+    # The pod is no part of the cluster, or `kube-flask status` would report it as missing.
+    chart = Chart(App(outdir=str(folder)), TEST)
+    _add_test_pod(chart, settings)
+    apply_patches(chart, settings)
+    Yaml.save(str(folder / f"{TEST}.k8s.yaml"), chart.to_json())
+
+
+def _add_test_pod(chart: Construct, settings: Settings) -> None:
+    password = k8s.SecretKeySelector(name=settings.secret, key="monitor-password")
+    container = k8s.Container(
+        name=TEST,
+        image=settings.image("postgres"),
+        image_pull_policy=settings.images.pulled,
+        command=["sh", "-ec", LOG_IN, TEST, *_urls(settings)],
+        env=[k8s.EnvVar(name="PGPASSWORD", value_from=k8s.EnvVarSource(secret_key_ref=password))],
+        resources=container_resources(settings.small(cpu="25m", memory="32Mi", memory_limit="128Mi")),
+        security_context=CONTAINER_SECURITY_CONTEXT,
+        volume_mounts=tls_mounts(settings, is_server=False),
+    )
+    pods, volumes = settings.postgres.pods, tls_volumes(settings, is_server=False)
+    own, of_pod = object_metadata(settings, TEST), pod_metadata(settings, TEST, pods)
+    metadata = k8s.ObjectMeta(
+        name=own.name,
+        namespace=own.namespace,
+        labels={**(of_pod.labels or {}), **CLIENT},
+        # Without a deletion policy the pod stays until the next test, which `helm test --logs` needs.
+        annotations={**(of_pod.annotations or {}), "helm.sh/hook": "test"},
+    )
+    spec = pod_spec(settings, container, volumes=volumes, restart_policy="Never", pods=pods)
+    k8s.KubePod(chart, TEST, metadata=metadata, spec=spec)
+
+
+def _urls(settings: Settings) -> list[str]:
+    """Return the addresses that must accept a login: the primary's, and the poolers'.
+
+    A standby site has no primary. During a move, the poolers lead to the source, which lacks the role.
+    """
+    options = f"{tls_query(settings)}&connect_timeout=10"
+    wanted = "any" if settings.site.name else "primary"
+    instances = ",".join(f"{host}:{PORT}" for host in settings.members)
+    urls = [f"postgresql://monitor@{instances}/postgres?{options}&target_session_attrs={wanted}"]
+    if not settings.move.source:
+        urls.append(f"postgresql://monitor@{first_host(settings)}:{PORT}/postgres?{options}")
+    return urls

@@ -1,0 +1,41 @@
+"""The files of `--format helm`. e2e/test_helm_template.py checks what Helm renders from them."""
+
+import json
+
+import pytest
+import yaml
+
+from synth.__main__ import main
+from synth.helm.output import NAMESPACE, STATIC
+
+
+def test_a_parent_chart_is_not_overwritten(tmp_path, capsys):
+    (tmp_path / "Chart.yaml").write_text("name: app\n")
+    assert main(["--format=helm", f"--out={tmp_path}"]) == 2
+    assert "give a new or empty folder" in capsys.readouterr().err
+    assert {one.name: one.read_text() for one in tmp_path.iterdir()} == {"Chart.yaml": "name: app\n"}
+
+
+@pytest.mark.parametrize(("out", "message"), [("-", "a chart needs a folder"), (__file__, "give a folder")])
+def test_a_chart_needs_a_folder(capsys, out, message):
+    assert main(["--format=helm", f"--out={out}"]) == 2
+    assert message in capsys.readouterr().err
+
+
+@pytest.mark.full
+def test_a_chart_is_rewritten_without_stale_files_or_a_namespace(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    options, chart = (
+        ["--format=helm", "--set=name=shop", "--set=namespace=web"],
+        tmp_path / "charts/shop-kube-flask",
+    )
+    assert main(options) == 0
+    assert main([*options, "--set=todo.enabled=false"]) == 0
+    files = json.loads((chart / "index.json").read_text())["files"]
+    assert sorted(f"manifests/{one.name}" for one in (chart / "manifests").iterdir()) == files
+    assert not any("todo" in name for name in files)
+    objects = [one for name in files for one in yaml.load_all((chart / name).read_text(), yaml.CSafeLoader)]
+    assert {one["metadata"].get("namespace") for one in objects} == {None, NAMESPACE}
+    assert not {one["kind"] for one in objects} & {"Namespace", "ValidatingWebhookConfiguration"}
+    for template in (chart / "templates").iterdir():
+        assert template.read_bytes() == (STATIC / "templates" / template.name).read_bytes()
