@@ -182,7 +182,9 @@ class Follower:
         self._check_fetches(marker)
         waiting = f"waiting for the copy of {', '.join(awaited)}" if awaited else ""
         self._say(self.error or waiting or f"replaying {marker.lineage}")
-        if record.is_activating and not awaited and has_all(marker, self.progress):
+        is_due = record.is_activating and not awaited and has_all(marker, self.progress)
+        # PostgreSQL fetches a backup's checkpoint first. That may be in the newest segment, and the redo point not.
+        if is_due and is_consistent(self._copy):
             self._seal(marker)
         return IDLE_S if self.progress.is_current and not record.is_activating else BUSY_S
 

@@ -59,6 +59,21 @@ def test_a_copy_that_is_not_consistent_is_never_sealed(site, monkeypatch):
     assert not site.record.seal
 
 
+@pytest.mark.parametrize("is_consistent", [True, False])
+def test_a_copy_with_the_newest_segment_is_sealed_only_once_it_is_consistent(
+    site, monkeypatch, is_consistent
+):
+    replay = SimpleNamespace(timeline=1, restored=lambda: SEGMENT, error=str, forget_error=list, finish=list)
+    monkeypatch.setattr(follow, "Replay", lambda *_: replay)
+    monkeypatch.setattr(follow, "is_consistent", lambda _: is_consistent)
+    monkeypatch.setattr(follow.Follower, "_own_timeline", lambda _: 1)
+    monkeypatch.setattr(follow.Follower, "_read_stanza", lambda *_: Stanza(LINEAGE))
+    monkeypatch.setattr(Repository, "newest_segment", lambda *_: (SEGMENT, 0.0))
+    site.update(marker=TAKEOVER)
+    follow.Follower(site).run()
+    assert bool(site.record.seal) is is_consistent
+
+
 @pytest.mark.parametrize(
     ("error", "backup_begins", "is_readable", "outcome"),
     [
