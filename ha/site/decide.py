@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from ha.postgres.monitoring.status import NodeStatus
-from ha.quorum.record import Record
+from ha.quorum.record import NEVER, Record
 from ha.site.marker import Kind
 from ha.site.record import Retirement, Role, SiteRecord
 
@@ -208,10 +208,19 @@ def _is_prefix(view: View, retirement: Retirement) -> bool:
     return last == [retirement.epoch] and view.me.whole and view.ordinal < retirement.members
 
 
+def _is_continued(me: NodeStatus, retirement: Retirement) -> bool:
+    """Return whether the retiring primary had this data's acknowledged writes. After `ha unlock` it may not have."""
+    if not isinstance(memory := me.memory, Record):
+        return False
+    last = memory.history[-1].epoch if memory.history else NEVER
+    # `ha unlock` begins a lineage. An instance records both as soon as it returns, before a clone replaces its data.
+    return last == retirement.epoch or (memory.lineage == retirement.lineage and last >= memory.unlocked)
+
+
 def _give_up_data(view: View, retirement: Retirement) -> SiteAction:
     record = replace(view.record, retirement=retirement, is_archived=True)
-    if not retirement.archived:
+    if not (retirement.archived and _is_continued(view.me, retirement)):
         return SiteAction(
-            Do.SET_ASIDE, "the site has retired, and the repository cannot restore all its writes", record
+            Do.SET_ASIDE, "the site has retired, and the repository may lack writes of this data", record
         )
     return SiteAction(Do.KEEP if _is_prefix(view, retirement) else Do.DELETE, "the site has retired", record)

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from ha.postgres.monitoring.status import NodeStatus
-from ha.quorum.record import Epoch, Record, Term
+from ha.quorum.record import Epoch, Lost, Record, Term
 from ha.site.claim import Claim
 from ha.site.decide import Do, View, next_action
 from ha.site.marker import Kind, Marker
@@ -34,7 +34,9 @@ ANNOUNCED = SWITCH._replace(kind=Kind.ACTIVE)
 
 VOTES = Record(EPOCH, EPOCH, history=(Term(Epoch(0), 0), Term(EPOCH, 0x1000)))
 ME = NodeStatus("postgres-1", "standby", lsn=END, memory=VOTES)
-DIVERGED = replace(ME, memory=replace(VOTES, history=VOTES.history[:1]))
+DIVERGED = replace(ME, memory=replace(VOTES, history=VOTES.history[:1], lineage=LINEAGE))
+BEFORE_UNLOCK = replace(ME, memory=replace(DIVERGED.memory, lineage="20261228-120000-abcd"))
+CLONING_AFTER_UNLOCK = replace(ME, memory=replace(DIVERGED.memory, unlocked=EPOCH))
 
 
 def view(record, *peers, **changes):
@@ -103,6 +105,12 @@ CASES = {
     "diverged data does not": (view(ACTIVE, ARCHIVED, me=DIVERGED), Do.DELETE),
     "nor a half-rewound one": (view(ACTIVE, ARCHIVED, me=replace(ME, whole=False)), Do.DELETE),
     "nor a read replica's": (view(ACTIVE, ARCHIVED, ordinal=5), Do.DELETE),
+    "data that `ha unlock` has left out is never deleted": (
+        view(ACTIVE, ARCHIVED, me=BEFORE_UNLOCK),
+        Do.SET_ASIDE,
+    ),
+    "nor while its clone is unfinished": (view(ACTIVE, ARCHIVED, me=CLONING_AFTER_UNLOCK), Do.SET_ASIDE),
+    "nor data without a vote record": (view(ACTIVE, ARCHIVED, me=replace(ME, memory=Lost(""))), Do.SET_ASIDE),
     "data that the archive lacks is never deleted": (
         view(replace(ARCHIVED, retirement=RETIREMENT._replace(archived=""))),
         Do.SET_ASIDE,
