@@ -23,12 +23,16 @@ AHEAD = 8
 
 @dataclass(frozen=True)
 class ArchiveTerm:
-    """One epoch of this primary: its timeline, that timeline's ancestors, and an LSN after the epoch's first write."""
+    """One epoch of this primary: its timeline, that timeline's ancestors, and an LSN after the epoch's first write.
+
+    postmaster: its pid. The epoch alone does not identify a term, because restored data begins at epoch 0 again.
+    """
 
     epoch: Epoch
     timeline: int
     before: tuple[Ancestor, ...]
     begun: int
+    postmaster: frozenset[int] = frozenset()
 
 
 def segment_at(number: int, before: Sequence[Ancestor], timeline: int) -> Segment:

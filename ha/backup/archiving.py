@@ -173,6 +173,10 @@ class Archiving:
         """Choose the lineage again, as a new primary does. With a conflict, a new lineage begins."""
         self._restart, self._conflict = True, conflict
 
+    def is_current(self, term: ArchiveTerm) -> bool:
+        """Return whether that term still lasts. An upload may block for longer than a whole restore takes."""
+        return self._voter.leads == term.epoch and self._server.pids == term.postmaster
+
     @property
     def position(self) -> ArchivePosition | None:
         """How far this primary has archived; None until it has read the stanza in its epoch."""
@@ -182,10 +186,10 @@ class Archiving:
     @property
     def reported(self) -> Segment | None:
         """The archive's end for the status. A new primary reports none, because its lineage may be another one."""
-        epoch, position = self._voter.leads, self.position
-        if epoch is None:
+        if self._voter.leads is None:
             return self.archived
-        return position.archived if position and position.term.epoch == epoch else None
+        position = self.position
+        return position.archived if position and self.is_current(position.term) else None
 
     @property
     def backlog(self) -> int:
@@ -249,8 +253,8 @@ class Archiving:
         poll = self._poll()
         if poll.epoch != epoch:
             return
-        if self.term is None or self.term.epoch != epoch or self._restart:
-            self._conflict = self._conflict if self.term and self.term.epoch == epoch else ""
+        if self.term is None or not self.is_current(self.term) or self._restart:
+            self._conflict = self._conflict if self.term and self.is_current(self.term) else ""
             self.term, self.lineage, self.is_open = self._begin(epoch, poll), "", False
             self._restart = False
             self._calm_at = time.monotonic() + CALM_S
@@ -274,7 +278,9 @@ class Archiving:
             self.archived = segment
         elif not self._wal.exists():
             # The data was given up for a restore or a standby site's copy, which has another archive.
-            self.archived = None
+            self.archived, self._oldest, self._seen = None, 0, 0
+            # The replay of that data reads the same setting, and would keep as much WAL as the last backlog had.
+            self._set_wal_keep_size(KEPT)
 
     def _window(self) -> int:
         """Return how many segments may be uploaded at once. Any voting instance may have to continue the archive."""
@@ -292,7 +298,8 @@ class Archiving:
         return Poll(epoch, parse_lsn(lsn), int((file or "0")[:8], 16), confirmed)
 
     def _begin(self, epoch: Epoch, poll: Poll) -> ArchiveTerm:
-        return ArchiveTerm(epoch, poll.timeline, ancestors_of(self._wal, poll.timeline), poll.lsn)
+        before = ancestors_of(self._wal, poll.timeline)
+        return ArchiveTerm(epoch, poll.timeline, before, poll.lsn, frozenset(self._server.pids))
 
     def _stanza(self, term: ArchiveTerm) -> str:
         """Find or create the stanza of this lineage, and find out where its archive ends."""
@@ -355,7 +362,7 @@ class Archiving:
             return
         # After a gap in the archive, continue with the segment in which the latest backup begins.
         number = max(self.archived.number + 1, self._backed_up if self._is_lost else 0)
-        while self._voter.leads == term.epoch and may_archive((number + 1) * SEGMENT_BYTES, up_to):
+        while self.is_current(term) and may_archive((number + 1) * SEGMENT_BYTES, up_to):
             yield segment_at(number, term.before, term.timeline)
             number += 1
 

@@ -171,9 +171,11 @@ class Backups:
         self._follow_schedule()
         archiving = self.archiving
         term = archiving.term
-        if term is None or not archiving.is_open:
+        if term is None or not (archiving.is_open and archiving.is_current(term)):
             # A new primary keeps a request until it has opened the archive.
             self._listing, self._asked = None, self._asked if term else ""
+            # The next lineage has no backup at all, and must not wait out the failures of this one.
+            self._failures, self._not_before, self._error = 0, 0.0, ""
             return
         if time.monotonic() < self._not_before and not self._hurries:
             return
@@ -261,9 +263,7 @@ class Backups:
                 command,
                 beat=lambda: None,
                 env=SESSION,
-                unwanted=lambda: (
-                    None if self._voter.leads == term.epoch else "this instance is no longer primary"
-                ),
+                unwanted=lambda: None if archiving.is_current(term) else "this instance is no longer primary",
             )
             listing = self._read(term)
         except Abandoned as why:

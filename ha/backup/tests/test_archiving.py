@@ -328,6 +328,27 @@ def test_a_term_ends_also_during_the_back_off_after_a_failed_upload(primary):
     assert (primary.archiving.term, primary.archiving.lineage) == (None, "")
 
 
+def test_a_restore_ends_the_term_also_if_an_upload_has_blocked_all_the_while(primary, monkeypatch):
+    opened(primary)
+    monkeypatch.setattr(type(primary.server), "pids", {4711})
+    primary.known[restored := "20261219-000000-aaaa"] = ME.id, ""
+    assert primary.archiving.reported is None
+    primary.archiving.run_once()
+    assert primary.archiving.lineage == restored
+
+
+def test_the_wal_of_a_backlog_is_no_longer_kept_once_the_data_is_given_up(primary):
+    opened(primary)
+    primary.confirm(100 * SEGMENT_BYTES)
+    backlog, primary.voter.leads = primary.kept, None
+    primary.status = NodeStatus("postgres-1", "stopped")
+    primary.archiving.tick()
+    assert primary.kept == backlog == "wal_keep_size = '1792MB'"
+    shutil.rmtree(primary.wal)
+    primary.archiving.tick()
+    assert primary.kept == "wal_keep_size = '256MB'"
+
+
 def test_a_former_primary_forgets_its_stanza(primary: Primary) -> None:
     opened(primary)
     primary.voter.leads = None

@@ -233,6 +233,16 @@ def test_a_backup_is_abandoned_when_another_instance_becomes_primary(primary: Pr
     assert primary.there == []
 
 
+def test_the_back_off_and_the_error_end_with_the_term(primary: Primary) -> None:
+    primary.backups._record_failure("no route to the bucket")
+    primary.backups.run_once()
+    assert primary.calls == []
+    for primary.voter.leads in (None, FOUR):
+        primary.backups.run_once()
+        assert primary.backups.status["error"] == ""
+    assert len(primary.calls) == 1
+
+
 def test_only_a_primary_makes_backups(primary: Primary) -> None:
     primary.backups.archiving.term = None
     primary.backups.run_once()
