@@ -65,9 +65,10 @@ def lacks_initial_data(record: Record, lsn: int, timeline: int) -> bool:
     """Return whether a standby may lack data with which the first primary began (rule 23). timeline: 0 if unknown.
 
     A standby site's copy becomes a standby without a clone, and may be behind. It has all of that data once it is on
-    the first primary's timeline. A former primary always has, although a major upgrade sets its timeline back to 1.
+    the first primary's timeline. A major upgrade sets the timeline back to 1, so a former primary always has, and so
+    has a standby that is at the beginning of a later epoch.
     """
-    reached = written(record.history, lsn)
+    reached = written(record.history, lsn + 1)
     return record.leading == NEVER and len(reached) == 1 and 0 < timeline < reached[0].timeline
 
 

@@ -5,6 +5,7 @@ from ha.quorum.timeline import (
     RejoinMethod,
     extends_history,
     fork_point,
+    lacks_initial_data,
     noted_timeline,
     opens_at_once,
     position,
@@ -19,6 +20,19 @@ def test_the_epoch_of_a_record_is_known_before_the_row_that_names_it() -> None:
     record = Record(history=HISTORY)
     assert position(record, 100) == (0, 100)
     assert position(record, 101) == (7, 101)
+
+
+@pytest.mark.parametrize(
+    ("lsn", "timeline", "lacks"),
+    [
+        pytest.param(50, 2, True, id="a copy is behind the first primary"),
+        pytest.param(50, 3, False, id="it has reached that primary's timeline"),
+        pytest.param(100, 1, False, id="it was upgraded with hard links, and has received no WAL since"),
+    ],
+)
+def test_only_a_copy_that_is_behind_lacks_the_initial_data(lsn: int, timeline: int, lacks: bool) -> None:
+    record = Record(history=(Term(Epoch(0), 0, 3), Term(Epoch(7), 100, 2)))
+    assert lacks_initial_data(record, lsn, timeline) is lacks
 
 
 @pytest.mark.parametrize(
