@@ -1086,8 +1086,8 @@ spec:
   matchConditions:
     - expression: request.userInfo.username == 'system:serviceaccount:kube-flask:postgres'
       name: agent
-    - expression: request.namespace != 'kube-flask'
-      name: elsewhere
+    - expression: request.namespace != 'kube-flask' || request.operation == 'CREATE' || !request.name.startsWith('db-')
+      name: copy
   matchConstraints:
     resourceRules:
       - apiGroups:

@@ -206,13 +206,20 @@ data:
         return secrets.token_hex(BYTES)
 
 
-    def for_role(templates: dict[str, str], identity: dict[str, str]) -> dict[str, str]:
-        """Insert a role's `user` and `dbname` into the key templates that all roles share."""
+    def for_role(templates: dict[str, str], identity: dict[str, Any]) -> dict[str, str]:
+        """Insert a role's `user` and `dbname` into the key templates that all roles share, and add its extra keys.
+
+        A role with `password_from` gets no keys, which the primary's agent writes. A generated password would lock out its
+        application if that other Secret is missing.
+        """
+        if "password_from" in identity:
+            return {}
         user, dbname = identity["user"], identity["dbname"]
-        return {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in templates.items()}
+        keys = {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in templates.items()}
+        return keys | {key: keys[other] for key, other in identity.get("secret_keys", {}).items()}
 
 
-    def wanted_secrets(logins: dict[str, dict[str, str]], shared: dict[str, str]) -> dict[str, dict[str, str]]:
+    def wanted_secrets(logins: dict[str, dict[str, Any]], shared: dict[str, str]) -> dict[str, dict[str, str]]:
         """Return the key templates by Secret. An entry with a `dbname` is a role's, and gets the shared templates."""
         return {name: for_role(shared, keys) if "dbname" in keys else keys for name, keys in logins.items()}
 
@@ -271,7 +278,7 @@ data:
             values = values or {key: new_password() for key in keys}
             status, response = api.call("POST", path, generated(namespace, name, values, part_of))
             if status == 201:
-                return f"secret {namespace}/{name}: created with generated values"
+                return f"secret {namespace}/{name}: created {'with generated values' if values else 'empty'}"
             if status == 409:
                 status, response = api.call("GET", f"{path}/{name}")
         if status != 200:
@@ -349,7 +356,9 @@ data:
         if args.secret not in deleted:
             print(ensure(api, namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
         for name, keys in others.items():
-            if name not in deleted:
+            if not keys:
+                print(ensure(api, namespace, name, [], part_of=args.part_of))
+            elif name not in deleted:
                 password = existing_password(api, namespace, args.secret, keys["user"]) or new_password()
                 print(ensure(api, namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
         for line in unbound_claims.replace(api.call, namespace, claims):
@@ -599,14 +608,14 @@ metadata:
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.15.0
-  name: create-secret-986420dc52
+  name: create-secret-037738a05c
   namespace: kube-flask
 spec:
   backoffLimit: 10
   template:
     metadata:
       annotations:
-        checksum/config: 86d689ed917095f0
+        checksum/config: 7d66764f1122cf43
       labels:
         app.kubernetes.io/component: create-secret
         app.kubernetes.io/instance: kube-flask

@@ -277,9 +277,10 @@ def _copy_roles(kubectl: Kubectl, settings: Settings, live: Mapping[Key, Object]
         return [one for one in map(objects.key, listed) if one.name.startswith(prefix)]
     applied = json.loads(live.get(_config_map(settings), {}).get("data", {}).get("databases.json", "{}"))
     return [
-        Key("Role", prefix + role["secret"], namespace)
+        Key("Role", prefix + secret, namespace)
         for role in applied.get("roles", {}).values()
         for namespace in role.get("namespaces", ())
+        for secret in filter(None, (role["secret"], role.get("secret_name")))
     ]
 
 

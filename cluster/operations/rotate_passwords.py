@@ -138,6 +138,12 @@ def login_pair(roles: Mapping[str, Any], name: str) -> tuple[Login, Login]:
             f"{first} has no Secret of its own; run rotate without --role to change its password"
         )
     twin = next((other for other, role in roles.items() if role.get("twin_of") == first), None)
+    for user in filter(None, (first, twin)):
+        if source := roles[user].get("password_from"):
+            raise StepFailed(
+                f"{user} takes its password from the Secret {source['secret']}, which rotate will not modify; "
+                f"change it there, or remove roles.{user}.password_from and apply the settings"
+            )
     if twin is None:
         raise StepFailed(
             f"{first} has no twin; add `roles: {{{first}_2: {{twin_of: {first}}}}}` to the settings, and apply them"

@@ -2,19 +2,32 @@
 
 from cluster.operations.pods import Pods, Secret, encoded
 from cluster.operations.rotate_passwords import PREVIOUS_ROLE
-from cluster.shell import Shell
+from cluster.shell import Shell, StepFailed
 from cluster.sites.site import Site
 from synth.constructs.create_secret import filled
 
 __all__ = ["copy", "differing"]
 
-KEY = "password"
+KEY, COPY_OF = "password", "kube-flask/copy-of"
+
+
+def _supplied(site: Site, shell: Shell) -> dict[str, str]:
+    """Return the passwords of `password_from` by role. They replace those of the roles' Secrets at an active site."""
+    pods, found = Pods(site.installation, shell), {}
+    for role, source in site.password_sources.items():
+        if secret := pods.secret(source["secret"]):
+            copy_of = (secret.metadata.get("annotations") or {}).get(COPY_OF)
+            password = secret.values.get(source["key"], "").rstrip("\r\n")
+            if password.strip() and copy_of != f"{site.installation.namespace}/{source['secret']}":
+                found[role] = password
+    return found
 
 
 def _passwords(site: Site, shell: Shell) -> dict[str, str | None]:
     pods = Pods(site.installation, shell)
     secrets = {role: pods.secret(name) for role, name in site.secrets.items()}
-    return {role: secret.values.get(KEY) if secret else None for role, secret in secrets.items()}
+    own = {role: secret.values.get(KEY) if secret else None for role, secret in secrets.items()}
+    return own | _supplied(site, shell)
 
 
 def _to_copy(source: Site, target: Site, shell: Shell) -> dict[str, str | None]:
@@ -63,6 +76,11 @@ def differing(source: Site, target: Site, shell: Shell) -> list[str]:
 def copy(source: Site, target: Site, shell: Shell) -> list[str]:
     """Give the target's Secrets the source's passwords, and return what has changed. Raises StepFailed."""
     passwords, pods = _to_copy(source, target, shell), Pods(target.installation, shell)
+    for role in sorted(passwords.keys() & _supplied(target, shell).keys()):
+        raise StepFailed(
+            f"{role} takes its password from the Secret {target.password_sources[role]['secret']} of {target.name}, "
+            f"which kube-flask never writes; put the password of {source.name} there, and run this again"
+        )
     for role, password in passwords.items():
         secret = pods.writable_secret(target.secrets[role])
         pods.patch_secret(target.secrets[role], {KEY: password}, since=secret)

@@ -59,6 +59,7 @@ class Site:
 
     repository: the kind, bucket and folder of its backups. endpoint: their server, or "" if the settings do not tell.
     secrets, keys: by role, the name of its Secret and the templates for that Secret's keys.
+    password_sources: by role, its setting `password_from`.
     when_found: its state at that time. Each query of a failed site can take a minute, so a takeover makes only one.
     """
 
@@ -68,6 +69,7 @@ class Site:
     secrets: dict[str, str]
     keys: dict[str, dict[str, str]] = field(default_factory=dict)
     endpoint: str = ""
+    password_sources: dict[str, dict[str, str]] = field(default_factory=dict)
     when_found: State = field(default_factory=State)
 
     def state(self, shell: Shell, *, with_archive: bool = False) -> State:
@@ -165,4 +167,5 @@ def _sites(config_maps: Sequence[Any], program: tuple[str, ...], cluster: str) -
             keys = {role: roles[role].get("keys", {}) for role in secrets}
             # An Azure account is named in a Secret.
             endpoint = "" if backup["kind"] == "azure" else f"{backup['host']}:{backup['port']}"
-            yield Site(config["site"]["name"], installation, repository, secrets, keys, endpoint)
+            sources = {role: source for role in secrets if (source := roles[role].get("password_from"))}
+            yield Site(config["site"]["name"], installation, repository, secrets, keys, endpoint, sources)

@@ -52,6 +52,8 @@ class Role:
     - namespaces: the other namespaces that get a copy of its Secret.
     - access: `read` or `write`, by database.
     - names_no_database: `databases` has all declared databases only because the settings name none for it.
+    - password_from: the Secret and key from which the primary's agent copies the password into `secret`.
+    - secret_name: the name of another copy of its Secret, in this namespace and in `namespaces`.
     """
 
     secret: str = ""
@@ -65,6 +67,8 @@ class Role:
     namespaces: tuple[str, ...] = ()
     access: Mapping[str, str] = field(default_factory=dict)
     names_no_database: bool = False
+    password_from: tuple[str, str] | None = None
+    secret_name: str = ""
 
 
 @dataclass(frozen=True)
@@ -124,12 +128,13 @@ def _databases(raw: Mapping[str, Any]) -> dict[str, Database]:
     }
 
 
-def _keys(own: Mapping[str, str], shared: Mapping[str, str]) -> Mapping[str, str]:
+def _keys(own: Mapping[str, str], shared: Mapping[str, str], extra: Mapping[str, str]) -> Mapping[str, str]:
     """Return a role's key templates: those that all roles share, or its own in the ConfigMap of an earlier release."""
     if not (own and shared):
         return own
     user, dbname = own["user"], own["dbname"]
-    return {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in shared.items()}
+    keys = {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in shared.items()}
+    return keys | {key: keys[other] for key, other in extra.items()}
 
 
 def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role]:
@@ -139,7 +144,7 @@ def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role
     return {
         name: Role(
             secret=one.get("secret", ""),
-            keys=_keys(one.get("keys", {}), shared),
+            keys=_keys(one.get("keys", {}), shared, one.get("secret_keys", {})),
             member_of=tuple(one.get("in", ())),
             databases=tuple(one.get("databases", ())),
             connections=one.get("connections", 0),
@@ -149,6 +154,8 @@ def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role
             namespaces=tuple(one.get("namespaces", ())),
             access=_texts(one.get("access", {})),
             names_no_database=one.get("names_no_database", False),
+            password_from=(source["secret"], source["key"]) if (source := one.get("password_from")) else None,
+            secret_name=one.get("secret_name", ""),
         )
         for name, one in raw.items()
     }

@@ -1,6 +1,7 @@
 """Read each declared role's password from its own Secret or from a mounted file.
 
-A password that is unreadable or invalid changes nothing, and is reported as a problem.
+A password that is unreadable or invalid changes nothing, and is reported as a problem. With `password_from`, the
+primary's agent copies the password into the role's own Secret, so nothing else depends on the user's Secret.
 """
 
 from __future__ import annotations
@@ -59,6 +60,8 @@ class RoleSecrets:
         self._known = dict(known or {})
         self._read: dict[str, Role] = {}
         """The roles whose Secrets were valid, least recently read first."""
+        self._unfollowed: dict[str, str] = {}
+        """By role, why its `password_from` could not be followed at the last attempt."""
         self.problems = Problems()
         self.host = ClientHost()
 
@@ -83,7 +86,8 @@ class RoleSecrets:
     def refresh(self, roles: Mapping[str, Role], *, update_keys: bool = False) -> None:
         """Read the Secrets of new and changed roles and those that were invalid, and some of the others in turn.
 
-        With `update_keys`, also update the derived keys of the Secrets that the platform has created.
+        With `update_keys`, also update the Secrets that the platform has created: the derived keys, and the password
+        of `password_from`.
         """
         if update_keys:
             self.host.refresh()
@@ -104,14 +108,27 @@ class RoleSecrets:
                 if silent:
                     # The API server is down, and every further request would wait for the same timeout.
                     break
+        for name, why in self._unfollowed.items():
+            if name in roles and roles[name].password_from:
+                then = (
+                    f"the password in {roles[name].secret} stays"
+                    if name in self._read
+                    else "it has no password yet"
+                )
+                undone[name] = f"role {name}: password_from: {why}; {then}"
         self.problems.now(undone)
 
     def _read_secret(self, name: str, role: Role, *, update_keys: bool) -> None:
         values, is_ours = self.api.secret(role.secret)
-        where = f"{role.secret}, key {KEY}"
-        password = decoded(where, values.get(KEY, b""))
-        if not password.strip():
-            raise SettingsError(f"secret {where}: empty or missing")
+        self._unfollowed.pop(name, None)
+        if update_keys and role.password_from:
+            try:
+                values = self._follow(role, role.password_from, values, is_ours=is_ours)
+            except (ApiError, SettingsError) as error:
+                if isinstance(error, ApiError) and not error.answered:
+                    raise
+                self._unfollowed[name] = str(error)
+        password = _password(role.secret, KEY, values)
         self._known = self._known | {name: password}
         if update_keys and is_ours and (changes := outdated(self._keys(role, values), values, password)):
             self.api.change_secret(role.secret, changes)
@@ -119,11 +136,36 @@ class RoleSecrets:
             values = values | {key: text.encode() for key, text in changes.items()}
         self._values[name] = values
 
+    def _follow(
+        self, role: Role, source: tuple[str, str], values: dict[str, bytes], *, is_ours: bool
+    ) -> dict[str, bytes]:
+        """Copy the source's password into the role's Secret, and return its values. Raises ApiError, SettingsError."""
+        if not is_ours:
+            raise SettingsError(f"kube-flask did not create the Secret {role.secret}, and never modifies it")
+        # The copy named by `secret_name` may have replaced the source. Following it would undo every password change.
+        if (found := self.api.secret_unless_copy(source[0])) is None:
+            return values
+        password = _password(*source, found)
+        if values.get(KEY) == password.encode():
+            return values
+        changes = filled(self._keys(role, values), password)
+        self.api.change_secret(role.secret, changes)
+        log.info("secret %s: has the password of the Secret %s", role.secret, source[0])
+        return values | {key: text.encode() for key, text in changes.items()}
+
     def _keys(self, role: Role, values: Mapping[str, bytes]) -> Mapping[str, str]:
         """Return the role's key templates with the host name that its Secret should have now."""
         host = self.host.choose(role.hosts, values.get("host", b"").decode(errors="replace"))
         keys = with_hostaddr(role.keys, self.host.addresses(role.hosts, self.api))
         return {key: text.replace(role.hosts.preferred, host) for key, text in keys.items()}
+
+
+def _password(secret: str, key: str, values: Mapping[str, bytes]) -> str:
+    where = f"{secret}, key {key}"
+    password = decoded(where, values.get(key, b""))
+    if not password.strip():
+        raise SettingsError(f"secret {where}: empty or missing")
+    return password
 
 
 def outdated(keys: Mapping[str, str], values: Mapping[str, bytes], password: str) -> dict[str, str]:

@@ -1,5 +1,6 @@
 """Keep a copy of a role's Secret, with the CA certificate, in each namespace of `roles.NAME.namespaces`.
 
+With `roles.NAME.secret_name`, those namespaces and the agent's own get a copy under that name too.
 The copy is created by server-side apply, whose URL names the object, so that RBAC can limit `create` to that name.
 Its owner is the Role that grants this right. Kubernetes therefore deletes the copy when that Role is deleted or pruned.
 """
@@ -20,17 +21,19 @@ from typing import Any
 from ha.databases.declared import Role
 from ha.databases.role_secrets import KEY, Problems
 from ha.net import tls
-from ha.net.kubernetes import PART_OF, ApiError, KubernetesApi
+from ha.net.kubernetes import COPY_OF, PART_OF, ApiError, KubernetesApi
 
 __all__ = ["OtherNamespaces", "SecretCopies", "may_write"]
 
 log = logging.getLogger("ha.declared")
-COPY_OF, LOGIN, OWNER = "kube-flask/copy-of", "kube-flask/login", "kube-flask/owner"
-"""A copy's annotations: its source as NAMESPACE/NAME, the role whose credentials it holds, and its installation."""
+LOGIN, OWNER = "kube-flask/login", "kube-flask/owner"
+"""A copy's annotations: the role whose credentials it holds, and its installation. COPY_OF is OUR-NAMESPACE/NAME."""
 CHECK_S, AGAIN_S = 60.0, 10.0
 """How often an unchanged copy is checked for deletion or edits, and how soon a failed one is tried again."""
 Values = Mapping[str, bytes]
 Manifest = Mapping[str, Any]
+Place = tuple[str, str]
+"""A copy's namespace and name."""
 
 
 class OtherNamespaces(KubernetesApi):
@@ -95,7 +98,7 @@ class SecretCopies:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._api, self._others, self._clock = api, others or OtherNamespaces(), clock
-        self._attempts: dict[tuple[str, str], Attempt] = {}
+        self._attempts: dict[tuple[str, Place], Attempt] = {}
         self.problems = Problems()
         self.owner: Callable[[], str] = str
         """Returns the installation's ID, or "" if the installation is a copy and must write no Secret elsewhere."""
@@ -107,20 +110,27 @@ class SecretCopies:
     def refresh(self, roles: Mapping[str, Role], secrets: Mapping[str, Values]) -> None:
         """Update the copies whose source has changed or whose check is due. `secrets` has the sources by role."""
         roles = roles if self.owner() else {}
-        wanted = {(name, namespace) for name, role in roles.items() for namespace in role.namespaces}
-        self._attempts = {copy: last for copy, last in self._attempts.items() if copy in wanted}
         try:
+            wanted = {(name, place) for name, role in roles.items() for place in self._places(role)}
+            self._attempts = {copy: last for copy, last in self._attempts.items() if copy in wanted}
             for name in sorted({name for name, _ in wanted}):
                 self._refresh_role(name, roles, secrets)
         except ApiError as error:
             log.debug("the copies of Secrets stay as they are: %s", error)
         self.problems.now(
             {
-                f"{name} in {namespace}": f"role {name}: cannot update its Secret in {namespace}: {last.why}"
-                for (name, namespace), last in self._attempts.items()
+                f"{secret} in {namespace}": f"role {name}: cannot update its Secret in {namespace}: {last.why}"
+                for (name, (namespace, secret)), last in self._attempts.items()
                 if last.why
             }
         )
+
+    def _places(self, role: Role) -> list[Place]:
+        second = (self._others.own, *role.namespaces) if role.secret_name else ()
+        return [
+            *((one, role.secret) for one in role.namespaces),
+            *((one, role.secret_name) for one in second),
+        ]
 
     def _refresh_role(self, name: str, roles: Mapping[str, Role], secrets: Mapping[str, Values]) -> None:
         """Raises ApiError if the API server is down, so that no further request waits for the same timeout."""
@@ -128,22 +138,22 @@ class SecretCopies:
         try:
             login = self._login_in_use(name, roles)
         except ApiError as error:
-            self._attempts |= {(name, one): Attempt({}, 0, _refusal(error)) for one in role.namespaces}
+            self._attempts |= {(name, one): Attempt({}, 0, _refusal(error)) for one in self._places(role)}
             return
         if login not in secrets:
             return
         values = {**_ca_certificate(), **secrets[login]}
-        for namespace in role.namespaces:
-            last = self._attempts.get((name, namespace))
+        for place in self._places(role):
+            last = self._attempts.get((name, place))
             if last and last.values == values and self._clock() < last.again_at:
                 continue
             is_delivered = last is not None and last.values == values and not last.why
             try:
-                why = self._deliver(namespace, role, login, values, is_delivered=is_delivered)
+                why = self._deliver(place, role, login, values, is_delivered=is_delivered)
             except ApiError as error:
                 why = f"{_refusal(error)}; check that the namespace exists, and apply the manifests again"
-            again_at = self._clock() + (AGAIN_S if why else CHECK_S)
-            self._attempts[name, namespace] = Attempt(values, again_at, why)
+            again_at = self._clock() + (CHECK_S if why == "" else AGAIN_S)
+            self._attempts[name, place] = Attempt(values, again_at, why or "")
 
     def _login_in_use(self, name: str, roles: Mapping[str, Role]) -> str:
         """Return the role, or its twin if `kube-flask rotate` has switched the application to that."""
@@ -153,13 +163,22 @@ class SecretCopies:
         current, _ = self._api.versioned_secret(f"{roles[name].secret}-current")
         return twin if current.get("user") == twin.encode() else name
 
-    def _deliver(self, namespace: str, role: Role, login: str, values: Values, *, is_delivered: bool) -> str:
-        """Create or update one copy. Return why it is not complete, or "". Raises ApiError."""
-        own, name = self._others.own, role.secret
+    def _deliver(
+        self, place: Place, role: Role, login: str, values: Values, *, is_delivered: bool
+    ) -> str | None:
+        """Create or update one copy. Return why it is not complete, or "". Raises ApiError.
+
+        Return None while the name belongs to a Secret that serves the application as well, such as a Helm chart's.
+        """
+        own, (namespace, name) = self._others.own, place
         path = f"/api/v1/namespaces/{namespace}/secrets/{name}"
         source, existing = f"{own}/{name}", self._existing(path)
         if existing and not may_write(existing, source, values[KEY]):
-            return f"another Secret named {name} is there; delete it, or remove {namespace} from the settings"
+            if name == role.secret:
+                return f"another Secret named {name} is there; delete it, or remove {namespace} from the settings"
+            if base64.b64encode(values[KEY]).decode() in (existing.get("data") or {}).values():
+                return None
+            return f"another Secret named {name} is there, with another password; delete it, or change secret_name"
         before = existing.get("data") or {}
         # A pod that has just started may not have the certificate yet, and clients must not lose it meanwhile.
         data = {key: text for key, text in before.items() if key == tls.CA_FILE}

@@ -20,6 +20,7 @@ __all__ = ["ACCOUNT", "ApiError", "KubernetesApi"]
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 ANSWER_S = 5.0
 PART_OF = "app.kubernetes.io/part-of"
+COPY_OF = "kube-flask/copy-of"
 APIS = {"Job": "apis/batch", "Deployment": "apis/apps"}
 """The path of each kind that is not in the core API group."""
 
@@ -100,6 +101,12 @@ class KubernetesApi:
         # The label has the same prefix as the Secret's name: `shop-kube-flask` for `shop-db-orders`.
         prefix, found, rest = labels.get(PART_OF, "").rpartition("kube-flask")
         return _values(reply), bool(found) and not rest and name.startswith(prefix)
+
+    def secret_unless_copy(self, name: str) -> dict[str, bytes] | None:
+        """Return a Secret's values, or None if it is a copy that the agents of this namespace write."""
+        reply = self._call("GET", f"secrets/{name}")
+        copy_of = (reply["metadata"].get("annotations") or {}).get(COPY_OF)
+        return None if copy_of == f"{self._namespace()}/{name}" else _values(reply)
 
     def change_secret(self, name: str, values: Mapping[str, str]) -> None:
         """Set these keys of a Secret, and leave its other keys unchanged."""

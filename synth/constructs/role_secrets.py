@@ -13,15 +13,19 @@ from synth.constructs.pooler_services import (
     fixed_addresses,
 )
 from synth.settings import Settings
-from synth.settings.databases import Login
+from synth.settings.databases import Login, PasswordSource
 from synth.settings.ports import POOLED_PORT, PORT
+from synth.settings.sources import UsageError
 
 __all__ = [
+    "check_extra_keys",
     "databases_json",
     "first_host",
     "identities",
     "key_templates",
     "other_namespaces",
+    "password_source",
+    "second_name",
     "secret_keys",
     "secret_name",
     "secrets",
@@ -53,9 +57,34 @@ def secrets(settings: Settings) -> dict[str, dict[str, str]]:
     }
 
 
-def identities(settings: Settings) -> dict[str, dict[str, str]]:
-    """Return the role and the database of each role's Secret, by the Secret's name."""
-    return {settings.named(secret_name(one.name)): _identity(one) for one in _roles_with_secret(settings)}
+def identities(settings: Settings) -> dict[str, dict[str, Any]]:
+    """Return the role, its database and its settings for each role's Secret, by the Secret's name."""
+    return {
+        settings.named(secret_name(one.name)): _identity(one) | _secret_settings(settings, one)
+        for one in _roles_with_secret(settings)
+    }
+
+
+def second_name(settings: Settings, login: Login) -> str:
+    """Return the role's `secret_name`. A restored copy has none, because the application would connect to it."""
+    return "" if settings.restore.purpose == "copy" else login.role.secret_name
+
+
+def password_source(settings: Settings, login: Login) -> PasswordSource:
+    """Return the role's `password_from`. A restored copy generates its passwords, as that Secret is the source's."""
+    return PasswordSource() if settings.restore.purpose == "copy" else login.role.password_from
+
+
+def check_extra_keys(settings: Settings) -> None:
+    """Raise UsageError if `secret_keys` replaces a generated key, or repeats one that does not exist."""
+    generated = key_templates(settings, "")
+    for name, role in settings.roles.items():
+        for key, repeated in role.secret_keys.items():
+            setting = f"roles.{name}.secret_keys.{key}"
+            if key in (*generated, "ca.crt"):
+                raise UsageError(f"{setting} is a key that kube-flask writes itself; remove it")
+            if repeated not in generated:
+                raise UsageError(f"{setting} is {repeated}; write the key to repeat: {', '.join(generated)}")
 
 
 def other_namespaces(settings: Settings, login: Login) -> list[str]:
@@ -91,6 +120,8 @@ def databases_json(settings: Settings) -> dict[str, Any]:
             **({"access": access} if (access := one.role.granted_access) else {}),
             **({"names_no_database": True} if one.names_no_database else {}),
             **({"namespaces": copies} if (copies := other_namespaces(settings, one)) else {}),
+            **({"secret_name": second} if (second := second_name(settings, one)) else {}),
+            **_secret_settings(settings, one),
         }
         for one in settings.logins
     }
@@ -160,7 +191,16 @@ def _identity(login: Login) -> dict[str, str]:
 def _for_role(templates: dict[str, str], login: Login) -> dict[str, str]:
     # The Job's script does the same. It cannot be imported here, because the wheel has it unchanged, for the ConfigMap.
     user, dbname = _identity(login).values()
-    return {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in templates.items()}
+    keys = {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in templates.items()}
+    return keys | {key: keys[other] for key, other in login.role.secret_keys.items() if other in keys}
+
+
+def _secret_settings(settings: Settings, login: Login) -> dict[str, Any]:
+    source, extra = password_source(settings, login), login.role.secret_keys
+    return {
+        **({"password_from": {"secret": source.secret, "key": source.key}} if source.secret else {}),
+        **({"secret_keys": extra} if extra else {}),
+    }
 
 
 def _roles_with_secret(settings: Settings) -> list[Login]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from typing import Any
 
 from cdk8s_plus_33 import k8s
 from constructs import Construct
@@ -17,7 +18,7 @@ from synth.constructs.job import add_job
 from synth.constructs.metadata import object_metadata
 from synth.constructs.pod import CONFIG_DIR, container_resources, pod_spec
 from synth.constructs.rbac import add_role
-from synth.constructs.role_secrets import first_host, identities, key_templates
+from synth.constructs.role_secrets import check_extra_keys, first_host, identities, key_templates
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
 from synth.constructs.volumes import config_volume, mount, tmp_volume
 from synth.settings import Settings
@@ -38,6 +39,7 @@ def keys(settings: Settings) -> list[str]:
 
 def add_secret_job(chart: Construct, settings: Settings) -> None:
     """Add the Job with its script and RBAC, and the Jobs for the TLS certificate."""
+    check_extra_keys(settings)
     script = {file.name: file.read_text() for file in (SCRIPT, *MODULES)}
     script[LOGINS] = json.dumps(_other_secrets(settings), indent=2) + "\n"
     script[ROLE_KEYS] = json.dumps(key_templates(settings, first_host(settings)), indent=2) + "\n"
@@ -60,7 +62,7 @@ def add_secret_job(chart: Construct, settings: Settings) -> None:
     add_certificates(chart, settings)
 
 
-def _other_secrets(settings: Settings) -> dict[str, dict[str, str]]:
+def _other_secrets(settings: Settings) -> dict[str, dict[str, Any]]:
     """Return the role and backup Secrets that the Job creates: each name, mapped to the keys that are its own."""
     return identities(settings) | backup_config.keys(settings)
 

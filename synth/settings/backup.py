@@ -250,7 +250,7 @@ class Restore:
         """Refuse to guess whether a restore gets rights in applications' namespaces. Either guess can stop them."""
         if copied_roles and self.purpose == "auto" and self.lineage not in ("", "none", "current"):
             why = (
-                f"is needed, because a copy must not get the rights of roles.{copied_roles[0]}.namespaces; write copy, "
+                f"is needed, because a copy must not get the rights of roles.{copied_roles[0]}; write copy, "
                 "or replacement if the source is gone. If this installation runs already, remove restore.lineage"
             )
             require(False, "restore.purpose", why)

@@ -12,7 +12,7 @@ from pydantic import Field
 
 from synth.settings.extensions import extension_error
 from synth.settings.input_limits import MAX_NAMESPACES
-from synth.settings.value_types import Flag, IntRange, SettingsError, Text, group, label, require
+from synth.settings.value_types import DNS_NAME, Flag, IntRange, SettingsError, Text, group, label, require
 from synth.settings.versions import DEFAULT
 
 __all__ = [
@@ -20,6 +20,7 @@ __all__ = [
     "Database",
     "DatabaseName",
     "Login",
+    "PasswordSource",
     "Role",
     "RoleName",
     "granted_roles",
@@ -63,6 +64,13 @@ TableName = Annotated[
         "a schema and a table, such as public.salaries, without quotes or wildcards",
     ),
 ]
+SecretName = Annotated[str, Text(DNS_NAME, "the name of a Secret", optional=True)]
+SecretKey = Annotated[
+    str,
+    Text(
+        re.compile(r"(?!\.\.|\.$)[-._a-zA-Z0-9]{1,253}"), "a Secret's key: letters, digits, '-', '_' and '.'"
+    ),
+]
 
 RESERVED_DATABASES = ("postgres", "repmgr", "template0", "template1")
 RESERVED_ROLES = ("postgres", "repmgr", "monitor", "public", "none")
@@ -103,6 +111,21 @@ class Database:
 
 
 @group
+class PasswordSource:
+    """An existing Secret with a role's password. kube-flask follows its changes and never writes it."""
+
+    secret: SecretName = ""
+    """A Secret in the same namespace. If it is deleted, the role keeps its password. If empty, one is generated."""
+    key: SecretKey = "password"
+    """The key that has the password."""
+
+    def __post_init__(self) -> None:
+        require(
+            bool(self.secret) or self.key == "password", "secret", "is missing; name the Secret with that key"
+        )
+
+
+@group
 class Role:
     """A login role, with its password in the Secret `db-NAME`. It is never dropped."""
 
@@ -128,6 +151,13 @@ class Role:
     """`read` or `write` on the present and future tables and sequences of a database, such as `{shop: read}`.
     `none` revokes it, and the right to connect.
     """
+    password_from: PasswordSource = field(default_factory=PasswordSource)
+    secret_name: SecretName = ""
+    """A second name for the role's Secret, here and in `namespaces`. Another Secret of that name is left alone
+    until it is deleted.
+    """
+    secret_keys: dict[SecretKey, SecretKey] = field(default_factory=dict)
+    """Extra keys of the role's Secret, each with the key that it repeats, such as `{username: user}`."""
 
     @property
     def granted_access(self) -> dict[str, str]:
@@ -193,7 +223,9 @@ def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iter
     for name in dict.fromkeys([*owned, *roles]):
         role = roles.get(name, plain)
         if role.twin_of:
-            role = replace(role, member_of=(role.twin_of,))
+            role = replace(
+                role, member_of=(role.twin_of,), secret_keys=roles.get(role.twin_of, plain).secret_keys
+            )
         acts_as = role.twin_of or name
         original = roles.get(acts_as, plain)
         named = dict.fromkeys([*owned.get(acts_as, ()), *original.databases, *original.granted_access])
@@ -261,7 +293,8 @@ def _check_twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -
         why = f"gives {name} exactly the privileges of {other}; use {other} for `in`, `databases`, `access` and `owner`"
         require(is_plain, setting, why)
         why = f"is set for a twin; set it for {other}, whose copies always hold the login that is in use"
-        require(not role.namespaces, f"roles.{name}.namespaces", why)
+        for shared in ("namespaces", "secret_name", "secret_keys"):
+            require(not getattr(role, shared), f"roles.{name}.{shared}", why)
         current = f"{other}-current".replace("_", "-")
         why = f"needs the Secret db-{current}, which belongs to another role; rename that role"
         require(current not in secrets, setting, why)

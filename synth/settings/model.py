@@ -25,6 +25,7 @@ from synth.settings.pods import Pods, Resources, Toleration
 from synth.settings.postgres import Postgres, Readers, Storage
 from synth.settings.quantity import memory_mb
 from synth.settings.reachability import require_reachable
+from synth.settings.role_secret_names import check_role_secret_names
 from synth.settings.site import Site
 from synth.settings.timing import Timing
 from synth.settings.tls import Tls
@@ -154,6 +155,7 @@ class Settings:
             why = "is 1; choose at least 2, so that one can fail, unless postgres.nodes is 1"
             require(replicas > 1 or self.postgres.nodes == 1, f"{part}.replicas", why)
         self._check_secret_name()
+        self._check_role_secrets()
         self._check_extensions()
         pg_hba.check(self.postgres.pg_hba, self.logins, self.own_roles, self.tls.mode)
         need = derive.postgres_memory_mb(self.postgres.shared_buffers_mb, self.max_connections)
@@ -170,8 +172,10 @@ class Settings:
 
     @property
     def copied_roles(self) -> list[str]:
-        """The roles whose Secret the settings ask to copy into another namespace."""
-        return [name for name, role in self.roles.items() if set(role.namespaces) - {self.namespace}]
+        """The settings below `roles` that ask for a copy of a role's Secret, such as `shop.namespaces`."""
+        roles = self.roles.items()
+        elsewhere = [f"{name}.namespaces" for name, role in roles if set(role.namespaces) - {self.namespace}]
+        return elsewhere + [f"{name}.secret_name" for name, role in roles if role.secret_name]
 
     @property
     def _todo_connections(self) -> int:
@@ -232,6 +236,22 @@ class Settings:
             taken = self.named(f"db-{one.name.replace('_', '-')}")
             why = f"results in the Secret {taken}, which belongs to the role {one.name}; choose another name"
             require(taken not in (self.secret, f"{self.secret}-backup", f"{self.secret}-tls"), "secret", why)
+
+    def _check_role_secrets(self) -> None:
+        taken = {
+            self.named(f"db-{one.name.replace('_', '-')}{suffix}"): f"the Secret of the role {one.name}"
+            for one in self.logins
+            for suffix in ("", "-current")
+        }
+        taken |= {self.secret + suffix: "kube-flask's own" for suffix in ("", "-backup", "-tls", "-tls-copy")}
+        taken |= {self.tls.secret: "tls.secret", self.backup.credentials: "backup.credentials"}
+        check_role_secret_names(self.roles, taken | {self.images.pull_secret: "images.pull_secret"})
+        for name in self.own_roles:
+            role = self.roles.get(name, Role())
+            why = "is a role of kube-flask's own; remove password_from, secret_name and secret_keys from it"
+            require(
+                not (role.password_from.secret or role.secret_name or role.secret_keys), f"roles.{name}", why
+            )
 
     def _check_parameters(self, configured: dict[str, str]) -> None:
         """Check `postgres.parameters` against kube-flask's minimum values, the memory limits and the volume size."""

@@ -16,6 +16,7 @@ __all__ = [
     "MonitoringDict",
     "MoveDict",
     "NetworkDict",
+    "PasswordSourceDict",
     "PgpoolDict",
     "PodsDict",
     "PostgresDict",
@@ -42,6 +43,11 @@ class DatabaseDict(TypedDict, total=False):
     private_tables: list[str] | tuple[str, ...]
 
 
+class PasswordSourceDict(TypedDict, total=False):
+    secret: str
+    key: str
+
+
 RoleDict = TypedDict("RoleDict", {
     "in": list[str] | tuple[str, ...],
     "databases": list[str] | tuple[str, ...],
@@ -50,6 +56,9 @@ RoleDict = TypedDict("RoleDict", {
     "twin_of": str,
     "namespaces": list[str] | tuple[str, ...],
     "access": Mapping[str, Literal["read", "write", "none"]],
+    "password_from": PasswordSourceDict,
+    "secret_name": str,
+    "secret_keys": Mapping[str, str],
 }, total=False)
 
 

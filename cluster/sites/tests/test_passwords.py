@@ -1,12 +1,14 @@
 """`copy-passwords` after a rotation."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
 from cluster.operations.installation import Installation
 from cluster.operations.pods import Pods, encoded
 from cluster.operations.rotate_passwords import PREVIOUS_ROLE
+from cluster.shell import StepFailed
 from cluster.sites import passwords
 from cluster.sites.site import Site
 
@@ -45,3 +47,17 @@ def test_the_role_in_use_is_copied_with_the_standby_sites_own_address(stored):
         assert stored["west"][CURRENT]["data"] == encoded(values | {"host": "west"})
         assert stored["west"][CURRENT]["metadata"]["annotations"] == annotations
         assert passwords.differing(east, west, None) == []
+
+
+def test_a_password_from_the_users_secret_is_compared_there_and_never_written(stored):
+    sources = {"shop": {"secret": "mine", "key": "pw"}}
+    east, west = (replace(site(name), password_sources=sources) for name in ("east", "west"))
+    stored["east"]["mine"] = {"metadata": {}, "data": encoded({"pw": "shop\n"})}
+    stored["west"]["mine"] = {"metadata": {}, "data": encoded({"pw": "other"})}
+    assert passwords.differing(east, west, None) == ["shop"]
+    with pytest.raises(StepFailed, match="the Secret mine of west, which kube-flask never writes"):
+        passwords.copy(east, west, None)
+    stored["west"]["mine"]["metadata"] = {"annotations": {passwords.COPY_OF: "west/mine"}}
+    assert passwords.differing(east, west, None) == []
+    del stored["west"]["mine"]
+    assert passwords.differing(east, west, None) == []

@@ -1,4 +1,4 @@
-"""The admission policy that limits what the instances may write to a Secret in an application's namespace.
+"""The admission policy that limits what the instances may write to a copy of a role's Secret.
 
 RBAC can limit that right only to the Secret's name. An application loads every key as an environment variable, so a key
 such as NODE_OPTIONS would run code in its pods.
@@ -36,7 +36,9 @@ def add_secret_copies_policy(chart: Construct, settings: Settings) -> None:
         rules=[rule("", ["secrets"], "CREATE", "UPDATE")],
         only_if={
             "agent": f"request.userInfo.username == '{account}'",
-            "elsewhere": f"request.namespace != '{settings.namespace}'",
+            # The agents create no role's own Secret, but they update its keys.
+            "copy": f"request.namespace != '{settings.namespace}' || request.operation == 'CREATE' "
+            f"|| !request.name.startsWith('{settings.named('db-')}')",
         },
         variables=_variables(settings) | {"refusal": f"{refusals}''"},
         expression="variables.refusal == ''",
@@ -63,7 +65,8 @@ def _variables(settings: Settings) -> dict[str, str]:
 
 def _demands(settings: Settings) -> dict[str, str]:
     """Return each condition of a write, by the words that complete the error message."""
-    keys = json.dumps(sorted([*key_templates(settings, ""), "ca.crt"]))
+    extra = {key for role in settings.roles.values() for key in role.secret_keys}
+    keys = json.dumps(sorted([*key_templates(settings, ""), *extra, "ca.crt"]))
     is_role = (
         "o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' "
         f"&& o.name == '{settings.namespace}.' + object.metadata.name "
