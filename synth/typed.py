@@ -12,7 +12,8 @@ from pathlib import Path
 __all__ = ["typed"]
 
 COMMAND = re.compile(
-    r"(?<![\w./-])kube-flask(?= (?:init|deploy|up|down|status|grow|rotate|restore|images|synth|settings|chaos)\b)"
+    r"(?<![\w./-])kube-flask"
+    r"(?= (?:init|import|deploy|up|down|status|grow|rotate|restore|images|synth|settings|chaos)\b)"
 )
 
 

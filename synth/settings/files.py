@@ -22,7 +22,7 @@ from synth.settings.input_limits import (
 )
 from synth.settings.sources import UsageError
 
-__all__ = ["parse_yaml", "read", "without_spelling"]
+__all__ = ["LimitedLoader", "parse_yaml", "read", "read_text", "without_spelling"]
 
 MERGE, BOOL, TEXT = (f"tag:yaml.org,2002:{name}" for name in ("merge", "bool", "str"))
 MINUTES = re.compile(r"[-+]?[0-9]+(:[0-9]+)+(\.[0-9]*)?")
@@ -38,8 +38,8 @@ LONG_TOML_KEY = re.compile(
 """Matches a dotted key that is nested too deeply. tomllib's time and memory grow with the square of its length."""
 
 
-class _Loader(yaml.SafeLoader):
-    """A YAML loader that rejects duplicate and boolean keys, and reads values such as 1:30 as strings.
+class LimitedLoader(yaml.SafeLoader):
+    """A YAML loader that limits its input, keeps the spelling of numbers, and reads values such as 1:30 as strings.
 
     It applies the limits while it parses, because PyYAML itself recurses and expands merge keys.
     """
@@ -50,6 +50,7 @@ class _Loader(yaml.SafeLoader):
         self._values_by_anchor: dict[str, int] = {}
 
     def compose_node(self, parent: Any, index: Any) -> Any:
+        """Parse one node, and count it against the limits."""
         event, before = self.peek_event(), self._values  # type: ignore[no-untyped-call]
         if self._depth > MAX_DEPTH:
             raise UsageError(TOO_DEEP)
@@ -69,9 +70,14 @@ class _Loader(yaml.SafeLoader):
         return node
 
     def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
+        """Return the tag of a node that has none."""
         if kind is yaml.ScalarNode and implicit[0] and MINUTES.fullmatch(value):
             return TEXT
         return super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+
+
+class _Loader(LimitedLoader):
+    """Also rejects duplicate and boolean keys."""
 
     def compose_mapping_node(self, anchor: Any) -> yaml.MappingNode:
         node: yaml.MappingNode = super().compose_mapping_node(anchor)
@@ -107,7 +113,7 @@ def _number(loader: Any, node: yaml.ScalarNode) -> int | float:
 
 
 for _kind_of_number in ("int", "float"):
-    _Loader.add_constructor(f"tag:yaml.org,2002:{_kind_of_number}", _number)
+    LimitedLoader.add_constructor(f"tag:yaml.org,2002:{_kind_of_number}", _number)
 
 
 def without_spelling(value: Any) -> Any:
@@ -136,7 +142,7 @@ def parse_yaml(text: str) -> Any:
 def read(file: Path) -> Mapping[str, Any]:
     """Parse a settings file as JSON or TOML if it has that extension, and as YAML otherwise. Raises UsageError."""
     try:
-        raw = within_limits(_parse(_text(file), file.suffix.lower()))
+        raw = within_limits(_parse(read_text(file), file.suffix.lower()))
     except UsageError as error:
         raise UsageError(f"{file}: {error}") from None
     except RecursionError:
@@ -169,7 +175,8 @@ def _advice(error: Exception) -> str:
     return "; remove the ``` lines" if "character '`'" in problem else ""
 
 
-def _text(file: Path) -> str:
+def read_text(file: Path) -> str:
+    """Return a file's text. Raises OSError, UnicodeDecodeError, and UsageError if it is too large."""
     with file.open("rb") as opened:
         data = opened.read(MAX_BYTES + 1)
     if len(data) > MAX_BYTES:

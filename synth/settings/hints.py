@@ -10,37 +10,35 @@ from typing import Any
 __all__ = ["why_foreign", "why_unknown"]
 
 BITNAMI_PAGE = "docs/how-to/bitnami.md"
+IMPORT = (
+    f"`kube-flask import FILE` translates the values of Bitnami's postgresql-ha chart; see {BITNAMI_PAGE}"
+)
 
 SYNONYMS = {
     "postgres": "postgresql",
-    "postgres.nodes": "replicas instances replicaCount postgres.replicas postgres.instances postgres.replicaCount "
-    "postgresql.replicaCount",
+    "postgres.nodes": "replicas instances replicaCount postgres.replicas postgres.instances postgres.replicaCount",
     "postgres.readers": "readReplicas postgres.readReplicas readers.replicas readers.replicaCount",
-    "postgres.resources": "postgresql.resources",
-    "postgres.parameters": "postgres.config postgres.configuration postgresql.configuration postgresql.extendedConf "
-    "postgresql.sharedPreloadLibraries postgresql.maxConnections",
-    "postgres.pg_hba": "pg_hba hba postgres.hba postgres.pgHbaConfiguration postgresql.pgHbaConfiguration",
-    "postgres.pods.node_selector": "postgresql.nodeSelector",
-    "postgres.pods.tolerations": "postgresql.tolerations",
+    "postgres.parameters": "postgres.config postgres.configuration",
+    "postgres.parameters.max_connections": "postgres.maxConnections pgpool.numInitChildren",
+    "postgres.pg_hba": "pg_hba hba postgres.hba postgres.pgHbaConfiguration",
     "pgpool.replicas": "pgpool.nodes pgpool.replicaCount",
-    "pgpool.clients_per_s": "pgpool.numInitChildren",
     "pgpool.pooled_clients": "pgbouncer pooler pgpool.max_client_conn",
     "pgpool.pooled_sessions": "pgpool.default_pool_size",
     "pgpool.service_type": "service service.type loadBalancer postgres.service postgres.service_type pgpool.service",
-    "databases": "postgres.database postgres.databases postgresql.database postgresql.username",
+    "databases": "postgres.database postgres.databases",
     "roles": "users postgres.users postgres.roles pgpool.customUsers",
-    "secret": "existingSecret postgresql.existingSecret",
-    "name": "fullnameOverride nameOverride prefix namePrefix",
+    "secret": "existingSecret",
+    "name": "prefix namePrefix",
     "namespace": "namespaceOverride",
     "storage.size": "persistence persistence.size volume postgres.persistence postgres.storage",
     "storage.class_name": "storageClass storageClassName storage.class storage.storageClass storage.storageClassName "
-    "persistence.storageClass global.storageClass global.defaultStorageClass",
-    "images.registry": "imageRegistry images.repository global.imageRegistry",
-    "images.pull_secret": "imagePullSecrets images.imagePullSecrets global.imagePullSecrets",
+    "persistence.storageClass",
+    "images.registry": "imageRegistry images.repository",
+    "images.pull_secret": "imagePullSecrets images.imagePullSecrets",
     "backup.kind": "backup.enabled backup.type backup.provider",
     "backup.keep_d": "backup.retention backup.retentionPolicy backup.retention_days",
     "backup.path": "backup.prefix backup.folder",
-    "tls.mode": "tls.enabled ssl sslmode postgresql.tls pgpool.tls",
+    "tls.mode": "tls.enabled ssl sslmode pgpool.tls",
     "monitoring.exporter": "metrics metrics.enabled monitoring.enabled",
     "network.policies": "networkPolicy networkPolicy.enabled network.enabled",
 }
@@ -49,6 +47,15 @@ SYNONYMS = {
 PATCH = "use `patches` to change the generated objects"
 SQL = "run the SQL once as the superuser `postgres`"
 ELSEWHERE = {
+    r"global|(full)?nameoverride": IMPORT,
+    r"(postgres\.)?(replica|standby)(cluster)?|externalclusters": (
+        "a second cluster that follows this one is a standby `site`; see docs/how-to/standby-site.md"
+    ),
+    r"databases\.[^.]*\.namespaces?": "copy its owner's Secret with roles.{entry}.namespaces, if {entry} is the owner",
+    r"roles\.[^.]*\.(existing|password)?secret(name|ref)?": (
+        "create the Secret db-{entry} yourself, with the key `password`; see docs/how-to/roles.md"
+    ),
+    r"roles\.[^.]*\.access\..*": "access covers a whole database; grant a schema or a table with SQL",
     r"preset": "write `preset` at the top level of a file, or use --preset",
     r"(.*\.)?(sidecars?|(init|extra)?containers|(extra)?env(vars|from)?|(extra)?volume(s|mounts))": PATCH,
     r"(.*\.)?((node|pod|podanti)?affinity|topologyspread(constraints)?|(pod|container)?securitycontext)": PATCH,
@@ -93,31 +100,14 @@ UNSUPPORTED = {
 }
 """What kube-flask cannot do, with the alternative. The patterns are matched like those of ELSEWHERE."""
 
-CHART_KEYS = (
-    *(
-        "global",
-        "postgresql",
-        "persistence",
-        "metrics",
-        "networkPolicy",
-        "volumePermissions",
-        "witness",
-        "ldap",
-    ),
-    *(
-        "service",
-        "serviceAccount",
-        "rbac",
-        "fullnameOverride",
-        "nameOverride",
-        "commonLabels",
-        "clusterDomain",
-    ),
-    *("auth", "primary", "architecture", "readReplicas", "diagnosticMode", "extraDeploy"),
-    *("pgpool.replicaCount", "pgpool.numInitChildren", "pgpool.customUsers", "pgpool.adminPassword"),
-    *("postgresql.password", "postgresql.repmgrPassword", "postgresql.image", "global.postgresql"),
+CHART_KEYS = re.compile(
+    r"global|postgresql|persistence|metrics|networkPolicy|volumePermissions|witness|ldap|service|serviceAccount|rbac"
+    r"|(fulln|n)ameOverride|commonLabels|clusterDomain|diagnosticMode|extraDeploy"
+    r"|pgpool\.(replicaCount|numInitChildren|customUsers|adminPassword)"
+    r"|postgresql\.([a-z]+[A-Z]\w*|username|password|database|image)|global\.\w+"
 )
-"""Keys of Bitnami's PostgreSQL charts. One alone may be a guess at a setting, and gets its own hint."""
+"""Keys of Bitnami's postgresql-ha chart. One alone may be a guess at a setting, and gets its own hint."""
+SUBCHART = re.compile(r"postgres(ql)?[-_]?ha", re.IGNORECASE)
 
 
 def _plain(name: str) -> str:
@@ -138,7 +128,7 @@ def why_unknown(name: str, known: Sequence[str]) -> str:
     for verdict, table in (("is not a setting", ELSEWHERE), ("is not supported", UNSUPPORTED)):
         for pattern, advice in table.items():
             if re.fullmatch(pattern, plain):
-                return f"{verdict}; {advice}"
+                return f"{verdict}; {advice}".replace("{entry}", [*name.split("."), ""][1])
     return f"is not a setting; {_similar(name, known)}"
 
 
@@ -160,19 +150,11 @@ def _similar(name: str, known: Sequence[str]) -> str:
 def why_foreign(raw: Mapping[Any, Any]) -> str:
     """Explain that a file was written for another tool; empty if it may be a settings file."""
     if "apiVersion" in raw and "kind" in raw:
-        return "is a Kubernetes manifest, not a settings file; docs/reference/settings.md lists the settings"
+        is_release = raw["kind"] in ("Application", "HelmRelease")
+        advice = IMPORT if is_release else "docs/reference/settings.md lists the settings"
+        return f"is a Kubernetes manifest, not a settings file; {advice}"
     names = [str(key) for key in raw]
     names += [f"{key}.{one}" for key, value in raw.items() if isinstance(value, dict) for one in value]
-    inner = [name for name in names if "." in name and _plain(name) in SETTING_BY_SYNONYM]
-    evidence = {name for name in names if name in CHART_KEYS}
-    evidence |= {name for name in inner if name.startswith(("postgresql.", "global."))}
-    if len(evidence) < 2:
-        return ""
-    single = [str(key) for key, value in raw.items() if not isinstance(value, dict) and "." not in str(key)]
-    renamed = [
-        f"{name} is {SETTING_BY_SYNONYM[_plain(name)]}"
-        for name in (*inner, *single)
-        if _plain(name) in SETTING_BY_SYNONYM
-    ]
-    here = f" (here, {', '.join(renamed)})" if renamed else ""
-    return f"contains values of Bitnami's Helm chart, not settings; {BITNAMI_PAGE} translates them{here}"
+    has_subchart = any(SUBCHART.fullmatch(str(key)) for key in raw)
+    is_chart = has_subchart or sum(bool(CHART_KEYS.fullmatch(name)) for name in names) > 1
+    return f"contains Helm values, not settings; {IMPORT}" if is_chart else ""

@@ -6,6 +6,7 @@ import json
 import re
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, is_dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ import yaml
 
 from synth.settings import Pgpool, Settings, SettingsError, derive
 from synth.settings.access_notes import access_notes
+from synth.settings.all_errors import MAX_ERRORS, combined, errors_of
 from synth.settings.architecture_notes import architecture_notes
 from synth.settings.backup_notes import backup_notes
 from synth.settings.combinations import check_demo_login, ineffective, without_unusable_preset_values
@@ -40,6 +42,7 @@ from synth.settings.sources import (
     OTHER_NAMESPACE,
     PRESET,
     PROFILE,
+    InvalidSetting,
     SourcedValue,
     UsageError,
     to_stderr,
@@ -101,7 +104,17 @@ def _combine(
     say: Callable[[str], object],
 ) -> Settings:
     """Build the settings from parsed files, by their names, and from flags."""
-    given = _given(preset, files, sets, say)
+    unreadable: dict[str, UsageError] = {}
+    given = _given(preset, files, sets, say, unreadable)
+    if not unreadable:
+        with suppress(InvalidSetting):
+            return _validated(given, say)
+    invalid = errors_of(given, lambda rest: _validated(rest, lambda line: None), unreadable)
+    raise combined([*unreadable.values(), *invalid])
+
+
+def _validated(given: Mapping[str, SourcedValue], say: Callable[[str], object]) -> Settings:
+    """Build the settings from values by dotted name, and warn. Raises InvalidSetting for the first error."""
     for name in sorted(RETIRED.keys() & given.keys()):
         say(f"{given[name].source}: {name} is ignored: {RETIRED[name]}; remove it")
     try:
@@ -128,8 +141,8 @@ def _combine(
     return settings
 
 
-def _usage_error(error: SettingsError, given: Mapping[str, SourcedValue]) -> UsageError:
-    return UsageError(f"{_source_of(error.setting, given)}: {error.setting} {error}")
+def _usage_error(error: SettingsError, given: Mapping[str, SourcedValue]) -> InvalidSetting:
+    return InvalidSetting(_source_of(error.setting, given), error.setting, str(error))
 
 
 def _given(
@@ -137,16 +150,25 @@ def _given(
     files: Mapping[str, Mapping[str, Any]],
     sets: Sequence[str],
     say: Callable[[str], object],
+    unreadable: dict[str, UsageError],
 ) -> dict[str, SourcedValue]:
-    """Return the values that the preset, the files and the flags set, by dotted name."""
+    """Return the values that the preset, the files and the flags set, by dotted name.
+
+    The error of each name that is unknown, or whose value has the wrong shape, is added to `unreadable`.
+    """
     preset = preset or _preset(files)
-    layers = [_flatten(PRESETS[preset], f"{PRESET}{preset}")] if preset else []
+    layers = [_flatten(PRESETS[preset], f"{PRESET}{preset}", unreadable)] if preset else []
     for source, raw in files.items():
         if why := why_foreign(raw):
             raise UsageError(f"{source}: {why}")
-        layers.append(_flatten({name: value for name, value in raw.items() if name != "preset"}, source))
+        layers.append(
+            _flatten({name: one for name, one in raw.items() if name != "preset"}, source, unreadable)
+        )
+    for text in sets:
+        with _collected(unreadable, text.partition("=")[0].strip()):
+            layers.append(_flatten(_flag(text), "--set", unreadable))
     given: dict[str, SourcedValue] = {}
-    for layer in [*layers, *map(_flag, sets)]:
+    for layer in layers:
         for name in filter(is_opaque, sorted(layer.keys() & given.keys())):
             say(f"{layer[name].source}: {name} replaces the whole entry from {given[name].source}")
         given |= layer
@@ -210,7 +232,7 @@ def _build(given: Mapping[str, SourcedValue]) -> Settings:
         # If a shorthand such as `images.tag: X` set the value, report the name that the user wrote.
         together = [name for name, one in given.items() if one is given.get(error.setting)]
         typed = error.setting.rpartition(".")[0] if len(together) > 1 else error.setting
-        raise UsageError(f"{_source_of(error.setting, given)}: {typed} {error}") from None
+        raise InvalidSetting(_source_of(error.setting, given), typed, str(error)) from None
 
 
 def _source_of(setting: str, given: Mapping[str, SourcedValue]) -> str:
@@ -230,40 +252,54 @@ def _source_of(setting: str, given: Mapping[str, SourcedValue]) -> str:
     return MAPPING
 
 
-def _flatten(raw: Mapping[Any, Any], source: str) -> dict[str, SourcedValue]:
+@contextmanager
+def _collected(errors: dict[str, UsageError], name: str) -> Iterator[None]:
+    """Add a UsageError to `errors` instead of raising it."""
+    try:
+        yield
+    except UsageError as error:
+        errors.setdefault(name, error)
+
+
+def _flatten(raw: Mapping[Any, Any], source: str, errors: dict[str, UsageError]) -> dict[str, SourcedValue]:
     """Flatten a nested mapping into its leaf values by dotted name."""
     written: dict[str, Any] = {}
     found: dict[str, SourcedValue] = {}
-    for name, value in _leaves(raw, source, ""):
-        # A dotted key can repeat a nested one.
-        if written.setdefault(name, value) is not value and written[name] != value:
-            raise UsageError(f"{source}: {name} is given twice; keep one")
-        found |= _expand(name, SourcedValue(value, source))
+    for name, value in _leaves(raw, source, "", errors):
+        with _collected(errors, name):
+            # A dotted key can repeat a nested one.
+            if written.setdefault(name, value) is not value and written[name] != value:
+                raise UsageError(f"{source}: {name} is given twice; keep one")
+            found |= _expand(name, SourcedValue(value, source))
     return found
 
 
-def _leaves(raw: Mapping[Any, Any], source: str, prefix: str) -> Iterator[tuple[str, Any]]:
+def _leaves(
+    raw: Mapping[Any, Any], source: str, prefix: str, errors: dict[str, UsageError]
+) -> Iterator[tuple[str, Any]]:
     """Yield each value with the dotted name under which it is written."""
     for key, value in raw.items():
-        if not isinstance(key, str):
-            raise UsageError(f"{source}: the key {prefix}{key} is not a string; put it in quotes")
-        name = prefix + key
-        kind = type_of(name, source)
-        if is_opaque(name):
-            yield name, without_spelling(value)
-        elif isinstance(value, dict):
-            if not (is_dataclass(kind) or is_mapping(kind)):
-                raise UsageError(f"{source}: {name} is one value, not a group; write {meaning(kind)}")
-            if is_map_or_entry(name):
-                # An entry without settings, such as `shop: {}`, still declares a database or role.
+        if len(errors) >= MAX_ERRORS:
+            return
+        with _collected(errors, name := f"{prefix}{key}"):
+            if not isinstance(key, str):
+                raise UsageError(f"{source}: the key {name} is not a string; put it in quotes")
+            kind = type_of(name, source)
+            if is_opaque(name):
+                yield name, without_spelling(value)
+            elif isinstance(value, dict):
+                if not (is_dataclass(kind) or is_mapping(kind)):
+                    raise UsageError(f"{source}: {name} is one value, not a group; write {meaning(kind)}")
+                if is_map_or_entry(name):
+                    # An entry without settings, such as `shop: {}`, still declares a database or role.
+                    yield name, {}
+                yield from _leaves(value, source, f"{name}.", errors)
+            elif is_map_or_entry(name) and value in (None, ""):
+                # `shop:` in YAML, or `--set databases.shop=`, declares an entry with default settings.
                 yield name, {}
-            yield from _leaves(value, source, f"{name}.")
-        elif is_map_or_entry(name) and value in (None, ""):
-            # `shop:` in YAML, or `--set databases.shop=`, declares an entry with default settings.
-            yield name, {}
-        elif value is not None or not is_dataclass(kind):
-            # A group without a value is skipped: all its lines may be commented out.
-            yield name, value
+            elif value is not None or not is_dataclass(kind):
+                # A group without a value is skipped: all its lines may be commented out.
+                yield name, value
 
 
 def _expand(name: str, given: SourcedValue) -> dict[str, SourcedValue]:
@@ -281,18 +317,17 @@ def _expand(name: str, given: SourcedValue) -> dict[str, SourcedValue]:
     return {f"{name}.{field}": given for field in shorthand}
 
 
-def _flag(text: str) -> dict[str, SourcedValue]:
-    """Return the leaf settings that one `--set` flag sets."""
+def _flag(text: str) -> Any:
+    """Return the mapping that one `--set` flag stands for."""
     name, equals, value = text.partition("=")
     if not equals:
         raise UsageError(f"--set {text}: write it as setting=value, such as postgres.nodes=5")
     name = name.strip()
     kind = type_of(name, "--set")
     try:
-        raw = within_limits({name: _parse_flag_value(kind, value)})
+        return within_limits({name: _parse_flag_value(kind, value)})
     except UsageError as error:
         raise UsageError(f"--set {name}: {error}") from None
-    return _flatten(raw, "--set")
 
 
 def _parse_flag_value(kind: Any, text: str) -> Any:

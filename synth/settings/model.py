@@ -295,11 +295,12 @@ class Settings:
 
     def _check_memory_limit(self, part: str, given: Resources, need_mb: int, because: str) -> None:
         """Require a memory limit that covers all connections at once, so that peak load causes no OOM kill."""
+        is_chosen = part != "pgpool" and parameters.integer_value(self.postgres.parameters, "max_connections")
+        cause = "postgres.parameters.max_connections" if is_chosen else "pgpool.clients_per_s"
         require(
             memory_mb(given.memory_limit) >= need_mb,
             f"{part}.resources.memory_limit",
-            f"is {given.memory_limit}; with {because} it must be at least {need_mb}Mi: "
-            "raise it or lower pgpool.clients_per_s",
+            f"is {given.memory_limit}; with {because} it must be at least {need_mb}Mi: raise it or lower {cause}",
         )
 
     @property

@@ -183,6 +183,11 @@ def _error(name: str, value: str, loaded: set[str], major: int) -> str:
     """Return an error message for an unacceptable parameter, or an empty string."""
     if name in OTHER_SETTING:
         return f"has a setting of its own; use {OTHER_SETTING[name]}"
+    if (name, value.lower()) == ("synchronous_commit", "remote_apply"):
+        return (
+            "is managed by kube-flask; remove it: pgpool-rw sends every read to the primary, so its clients always "
+            "read their own writes"
+        )
     if why := next((why for why, names in MANAGED.items() if name in names), ""):
         return f"is managed by kube-flask: {why}; remove it"
     parameter = known(major).get(name)

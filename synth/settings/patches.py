@@ -60,16 +60,21 @@ def _patch(value: Any) -> Any:
         raise SettingsError(error.setting.lstrip("."), str(error)) from None
 
 
-def _not_a_job(key: str) -> str:
+def _patchable(key: str) -> str:
     if key.startswith("Job/"):
         raise ValueError(
             "is a Job, which cannot be patched because its name is a hash of its spec; "
             'use the `pods` settings, or "*" for labels'
         )
+    if key.startswith("Secret/"):
+        raise ValueError(
+            "is a Secret, which is not in the manifests because it is created in the cluster; for other metadata, "
+            f"create {key.partition('/')[2]} yourself, and for copies use roles.NAME.namespaces (docs/how-to/roles.md)"
+        )
     return key
 
 
-Key = Annotated[str, Text(KEY, 'Kind/name, such as Deployment/pgpool, or "*"'), AfterValidator(_not_a_job)]
+Key = Annotated[str, Text(KEY, 'Kind/name, such as Deployment/pgpool, or "*"'), AfterValidator(_patchable)]
 Patches = dict[Key, Annotated[dict[str, Any], BeforeValidator(_patch)]]
 """Partial objects by `Kind/name`. The names are those without the prefix `name`."""
 

@@ -7,7 +7,16 @@ import sys
 from dataclasses import dataclass
 from typing import Any
 
-__all__ = ["MEMORY_LIMIT", "OTHER_NAMESPACE", "PRESET", "PROFILE", "SourcedValue", "UsageError", "to_stderr"]
+__all__ = [
+    "MEMORY_LIMIT",
+    "OTHER_NAMESPACE",
+    "PRESET",
+    "PROFILE",
+    "InvalidSetting",
+    "SourcedValue",
+    "UsageError",
+    "to_stderr",
+]
 
 PRESET = "preset "
 """The prefix of the source label that error messages show for a preset's values."""
@@ -35,6 +44,14 @@ class UsageError(ValueError):
         short = re.sub(r"(\S{300})\S+", r"\1...", message)
         short = short if len(short) <= 2000 else f"{short[:1000]} ... {short[-500:]}"
         super().__init__("".join(one if one.isprintable() else ascii(one)[1:-1] for one in short))
+
+
+class InvalidSetting(UsageError):
+    """A UsageError about one setting. `why` is the rest of a sentence that starts with its dotted name."""
+
+    def __init__(self, source: str, setting: str, why: str) -> None:
+        super().__init__(f"{source}: {setting} {why}")
+        self.setting, self.why = setting, why
 
 
 def to_stderr(line: str) -> None:

@@ -109,6 +109,10 @@ def _settings_error(failure: ValidationError) -> SettingsError:
     if wanted == "dict" and setting in ("databases", "roles") and isinstance(value, list):
         names = [one if isinstance(one, str) else "NAME" for one in value] or ["NAME"]
         return SettingsError(setting, f"is a list; write {{{', '.join(f'{one}: {{}}' for one in names)}}}")
+    if wanted == "dict" and re.fullmatch(r"roles\.[^.]*\.access", setting):
+        return SettingsError(
+            setting, f"is {value!r}; name each database with its access, such as {{shop: read}}"
+        )
     if wanted == "literal_error":
         read = _read_as(value) if isinstance(value, bool) else f"is {value!r}"
         return SettingsError(setting, f"{read}; {_choices(value, error['ctx']['expected'])}")

@@ -9,6 +9,7 @@ from synth.settings import Settings
 from synth.settings.hints import BITNAMI_PAGE, SYNONYMS, why_foreign
 from synth.settings.load import UsageError, load, settings_of
 
+CHART = "contains Helm values, not settings; `kube-flask import FILE` translates"
 HINTS = {
     "storage: {wal: {size: 5Gi}}": "storage.wal is not supported; data and WAL share one volume",
     "ldap: {enabled: true}": "ldap is not supported; declare `roles`",
@@ -27,9 +28,22 @@ HINTS = {
     "postgres: {resources: {limits: {}}}": "cpu_limit and memory_limit for limits",
     "postgres: {nodeSelector: {}}": "did you mean postgres.pods.node_selector?",
     "postgresql: {nodes: 5}": "did you mean postgres?",
-    "fullnameOverride: shop": "did you mean name?",
-    "global: {storageClass: ssd}": f"{BITNAMI_PAGE} translates them (here, global.storageClass is storage.class_name)",
-    "pgpool: {replicaCount: 2}\npersistence: {size: 8Gi}": "pgpool.replicaCount is pgpool.replicas, persistence.size",
+    "fullnameOverride: shop": "`kube-flask import FILE` translates",
+    "global: {storageClass: ssd}": CHART,
+    "pgpool: {replicaCount: 2}\npersistence: {size: 8Gi}": CHART,
+    "replicaCount: 1\npersistence: {size: 200Gi}\npostgresql-ha: {postgresql: {replicaCount: 3}}": CHART,
+    "postgresqlha: {enabled: true}": CHART,
+    "apiVersion: argoproj.io/v1alpha1\nkind: Application": "`kube-flask import FILE` translates",
+    "pgpool: {numInitChildren: 64}": "did you mean postgres.parameters.max_connections?",
+    "postgres: {parameters: {max_connections: 5000}}": "raise it or lower postgres.parameters.max_connections",
+    "postgres: {parameters: {synchronous_commit: remote_apply}}": "pgpool-rw sends every read to the primary",
+    "roles: {shop: {existingSecret: login}}": "create the Secret db-shop yourself",
+    "patches: {Secret/db-shop: {metadata: {labels: {a: b}}}}": "create db-shop yourself, and for copies use roles.",
+    "databases: {shop: {namespaces: [web]}}": "with roles.shop.namespaces",
+    "roles: {report: {access: {shop.sales: read}}}": "access covers a whole database",
+    "roles: {report: {access: read}}": "such as {shop: read}",
+    "replica: {enabled: true}": "a standby `site`; see docs/how-to/standby-site.md",
+    "standby: {s3_wal_path: x}": "a standby `site`; see docs/how-to/standby-site.md",
     "apiVersion: v1\nkind: ConfigMap": "is a Kubernetes manifest",
     "tls: {mode: required}": "(did you mean require?)",
     "tls: {mode: off}": "is a word that YAML reads as false; write disable or",
@@ -50,7 +64,7 @@ def test_the_error_says_what_to_write(text, tmp_path):
 
 
 def test_every_suggestion_exists():
-    assert set(SYNONYMS) - set(settings_of(Settings)) == set()
+    assert set(SYNONYMS) - set(settings_of(Settings)) == {"postgres.parameters.max_connections"}
     assert (Path(__file__).parents[2] / BITNAMI_PAGE).exists()
 
 
