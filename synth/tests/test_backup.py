@@ -86,7 +86,10 @@ def test_a_recovery_target_is_a_timestamp_or_a_name(tmp_path: Path, at: str, mea
             "backup.credentials applies only to s3, gcs or azure, but kind is none",
         ),
         (f"{S3[:-1]}, namespace: shop}}", "backup.namespace applies only to volume, but kind is s3"),
-        ("backup: {every_h: 48, full_every_d: 1}", "backup.every_h is 48, longer than full_every_d"),
+        (
+            "backup: {kind: volume, every_h: 48, full_every_d: 1}",
+            "backup.every_h is 48, longer than full_every_d",
+        ),
         ("backup: {lose_at_most_s: 1}", "backup.lose_at_most_s is 1; choose 10 to 3600 seconds"),
     ],
 )
