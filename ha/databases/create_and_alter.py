@@ -35,6 +35,8 @@ from ha.databases.pending_statements import (
 )
 from ha.databases.platform_passwords import CLIENTS_S, new_verifier
 from ha.databases.platform_tables import APPLIED
+from ha.databases.reserved_names import BY_CREATOR
+from ha.databases.role_attributes import ADOPT, adoptable, attribute_changes, leftovers
 from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.databases.secret_copies import SecretCopies
 from ha.postgres.monitoring.status import NodeStatus
@@ -59,9 +61,14 @@ GRANTS_AGAIN_S = 20.0
 """The longest back-off for grants: one locked table must not keep the others from their privileges for long."""
 LIMITS = "SET statement_timeout = '60s'; SET lock_timeout = '5s'"
 """Some extensions take long to create. The lock timeout is short, because a waiting statement blocks others."""
-CATALOG_QUERY = """
+CATALOG_QUERY = f"""
 SELECT (SELECT json_object_agg(rolname, json_build_array(oid::bigint, rolpassword, rolcanlogin,
-            ARRAY(SELECT g.rolname FROM pg_auth_members JOIN pg_authid g ON g.oid = roleid WHERE member = r.oid)))
+            ARRAY(SELECT g.rolname FROM pg_auth_members JOIN pg_authid g ON g.oid = roleid WHERE member = r.oid),
+            array_remove(ARRAY[CASE WHEN rolsuper THEN 'SUPERUSER' END, CASE WHEN rolcreatedb THEN 'CREATEDB' END,
+                CASE WHEN rolcreaterole THEN 'CREATEROLE' END], NULL),
+            (SELECT min(pg_get_userbyid(member)::text) FROM pg_auth_members m WHERE roleid = r.oid AND {BY_CREATOR}),
+            EXISTS (SELECT FROM pg_db_role_setting WHERE (setdatabase, setrole) = (0, r.oid)
+                AND '{ADOPT}=' || rolname = ANY (setconfig))))
         FROM pg_authid r),
        (SELECT json_object_agg(datname, json_build_array(oid::bigint, pg_get_userbyid(datdba),
             coalesce(to_jsonb(d) ->> 'datlocale', datcollate), d.xmin::text))
@@ -74,7 +81,12 @@ INSERT INTO kube_flask.applied VALUES (%(kind)s, %(name)s, %(part)s,
          ELSE (SELECT oid FROM pg_database WHERE datname = %(name)s) END, %(said)s)
 ON CONFLICT (kind, name, part) DO UPDATE SET object = excluded.object, said = excluded.said
 """
-FORGET_ROLES = "DELETE FROM kube_flask.applied WHERE kind IN ('role', 'password') AND name = ANY (%s)"
+FORGET_ROLES = """
+DELETE FROM kube_flask.applied a WHERE name = ANY (%(names)s) AND (kind = 'password'
+    OR kind = 'role' AND NOT EXISTS (SELECT FROM pg_authid WHERE (oid, rolname) = (a.object, a.name)));
+UPDATE kube_flask.applied SET said = 'null' WHERE kind IN ('role', 'attribute') AND name = ANY (%(names)s)
+"""
+"""A role that the dump has only altered keeps its record, which shows that no ordinary role has created it."""
 FORGET = "DELETE FROM kube_flask.applied WHERE kind = %(kind)s AND name = %(name)s AND part = %(part)s"
 MOVED = """
 SELECT jsonb_object_keys(state -> 'databases') FROM kube_flask.move WHERE state ->> 'phase' IN ('switched', 'stopped')
@@ -112,6 +124,7 @@ class Databases:
         self._refreshed_in: Epoch | None = None
         self._settled: tuple[Declared, Mapping[str, str], Catalog, set[str]] | None = None
         """The settings, passwords, catalog and moving databases of the last run that found nothing to do."""
+        self._seen = Catalog({}, {})
         self._due_at = 0.0
         self._home: Session | None = None
         """The session in the platform's database. It stays open while this instance is primary."""
@@ -136,6 +149,10 @@ class Databases:
     def passwords(self) -> dict[str, str]:
         """Return the known passwords of the declared roles."""
         return self._secrets.passwords(self._source.now.roles)
+
+    def adopted(self) -> Declared:
+        """Return the settings without the roles and databases that an ordinary role has created first."""
+        return adoptable(self._source.now, {}, self._seen)[0]
 
     def take_back(self, roles: Collection[str]) -> None:
         """Apply the settings and Secrets to these roles again at once, because a restored dump has changed them."""
@@ -191,7 +208,7 @@ class Databases:
     def _forget_dumped(self, session: Session, passwords: Mapping[str, str]) -> None:
         if self._dumped:
             with session.cursor() as cursor:
-                cursor.execute(FORGET_ROLES, (list(self._dumped),))
+                cursor.execute(FORGET_ROLES, {"names": list(self._dumped)})
             # No client uses a password that came with a dump, so replace it without the usual grace period.
             self._changed |= {name: (passwords.get(name, ""), float("-inf")) for name in self._dumped}
             self._dumped = set()
@@ -199,15 +216,16 @@ class Databases:
     def _reconcile(self, session: Session, declared: Declared, passwords: Mapping[str, str]) -> None:
         moving = _moving(session, declared)
         for number in range(ROUNDS):
-            seen = read_catalog(session)
+            self._seen = seen = read_catalog(session)
             if number == 0:
                 self._watch.check(session, seen, declared.databases, moving)
             if (declared, passwords, seen, moving) == self._settled and not self._watch.stale:
                 return
             restoring = self._restoring(lost(seen))
-            allowed, not_opened = confined(declared, seen)
-            steps = due(allowed, passwords, seen, restoring)
-            access = access_changes(declared, seen, moving, self._watch.stale)
+            ours, our_passwords, foreign = adoptable(declared, passwords, seen)
+            allowed, not_opened = confined(ours, seen)
+            steps = [*due(allowed, our_passwords, seen, restoring), *attribute_changes(ours, seen)]
+            access = access_changes(ours, seen, moving, self._watch.stale)
             steps += [step for step in access if _may_run(step, restoring)]
             self._settled = None if steps or restoring else (declared, passwords, seen, moving)
             if not [step for step in steps if self._is_done(session, step, seen)]:
@@ -221,7 +239,9 @@ class Databases:
             for note in notes
             if Item(GRANTS, name) in seen.applied
         }
-        self._problems.now(refused(declared, seen) | not_opened | left_out | failures)
+        self._problems.now(
+            refused(ours, seen) | foreign | leftovers(ours, seen) | not_opened | left_out | failures
+        )
 
     def _restoring(self, missing: Collection[Item]) -> set[Item]:
         now = time.monotonic()

@@ -44,7 +44,7 @@ class Hosts:
 
 @dataclass(frozen=True)
 class Role:
-    """A declared login role.
+    """A declared role.
 
     - secret: the Secret whose key `password` is its password. If empty, the mounted file `NAME-password` is used.
     - keys: templates for the Secret's other keys. {password} is the URL-encoded password, and {plain} the literal one.
@@ -54,6 +54,8 @@ class Role:
     - names_no_database: `databases` has all declared databases only because the settings name none for it.
     - password_from: the Secret and key from which the primary's agent copies the password into `secret`.
     - secret_name: the name of another copy of its Secret, in this namespace and in `namespaces`.
+    - login: false for a group role, which has no password.
+    - attributes: those of CREATEDB and CREATEROLE that it has.
     """
 
     secret: str = ""
@@ -69,6 +71,8 @@ class Role:
     names_no_database: bool = False
     password_from: tuple[str, str] | None = None
     secret_name: str = ""
+    login: bool = True
+    attributes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -93,7 +97,9 @@ class Declared:
             agent = json.loads(files.get("ha.json", "{}"))
             return cls(
                 databases=TODO.databases if raw is None else _databases(raw["databases"]),
-                roles=TODO.roles if raw is None else _roles(raw["roles"], raw.get("role_secrets", {})),
+                roles=TODO.roles
+                if raw is None
+                else _roles(raw["roles"] | raw.get("groups", {}), raw.get("role_secrets", {})),
                 parameters=_texts(json.loads(files.get("parameters.json", "{}"))),
                 instances=_instances(agent),
                 sizing=Sizing.parse(json.loads(files.get("sizing.json", "{}"))),
@@ -156,6 +162,8 @@ def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role
             names_no_database=one.get("names_no_database", False),
             password_from=(source["secret"], source["key"]) if (source := one.get("password_from")) else None,
             secret_name=one.get("secret_name", ""),
+            login=one.get("login", True),
+            attributes=tuple(one.get("attributes", ())),
         )
         for name, one in raw.items()
     }

@@ -36,11 +36,12 @@ BUDGET_S = 2.0
 SESSION = "SET lock_timeout = '10ms'; SET synchronous_commit = off; SET jit = off"
 """The record that the grants are complete is committed later, and so reaches the standbys after them."""
 UNSAFE_GROUP = """
-SELECT rolname FROM pg_roles g WHERE rolname = ANY (%(groups)s) AND (rolcanlogin OR EXISTS (
+SELECT name FROM unnest(%(groups)s::text[]) name LEFT JOIN pg_roles g ON rolname = name
+WHERE (g.oid IS NULL OR rolcanlogin OR EXISTS (
     SELECT FROM pg_auth_members JOIN pg_roles m ON m.oid = member
     WHERE roleid = g.oid AND admin_option AND NOT m.rolsuper))
 """
-"""Finds a group that a user with CREATEROLE has created first, and who would gain its privileges."""
+"""Finds a group that a user with CREATEROLE has created first, or has dropped to create it after this check."""
 IS_CHANGED = "SELECT FROM pg_class WHERE oid = %s AND xmin = pg_current_xact_id()::xid"
 CONCURRENT = (
     *(psycopg2.errors.LockNotAvailable, psycopg2.errors.InternalError_, psycopg2.errors.UniqueViolation),

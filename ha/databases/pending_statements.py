@@ -18,6 +18,7 @@ from ha.databases.platform_passwords import fits_verifier, strengthened
 
 __all__ = [
     "BY_CODE_POINT",
+    "CLOSE",
     "Catalog",
     "Change",
     "DatabaseFacts",
@@ -48,7 +49,7 @@ class Item(NamedTuple):
 
     The kinds for a role are `role`, `password`, `member` (of the group `part`) and `twin` (its sessions act as another
     role). The kinds for a database are `database`, `closed` (to PUBLIC), `user` (the role `part` may connect) and
-    `extension` (named `part`); access.py has more.
+    `extension` (named `part`); access.py and role_attributes.py have more.
     """
 
     kind: str
@@ -58,7 +59,7 @@ class Item(NamedTuple):
     @property
     def is_of_role(self) -> bool:
         """Whether the item belongs to a role; else it belongs to a database."""
-        return self.kind in ("role", "password", "member", "twin", "confined")
+        return self.kind in ("role", "password", "member", "twin", "confined", "attribute")
 
     def __str__(self) -> str:
         whole = "role" if self.is_of_role else "database"
@@ -67,12 +68,18 @@ class Item(NamedTuple):
 
 @dataclass(frozen=True)
 class RoleFacts:
-    """A role as it is in the catalog."""
+    """A role as it is in the catalog.
+
+    `creator` is the ordinary role that has created it. `is_approved`: a superuser has allowed adopting it.
+    """
 
     oid: int
     verifier: str | None = field(default=None, repr=False)
     can_login: bool = True
     member_of: Collection[str] = ()
+    attributes: Collection[str] = ()
+    creator: str | None = None
+    is_approved: bool = False
 
 
 @dataclass(frozen=True)
@@ -152,7 +159,7 @@ def due(
     for name, role in declared.roles.items():
         if Item("role", name) not in restoring:
             steps += _role(name, role, seen)
-            steps += _password(name, passwords.get(name, ""), seen)
+            steps += _password(name, passwords.get(name, ""), seen) if role.login else _no_login(name, seen)
             steps += _memberships(name, role, declared, seen)
             steps += _twin(name, role, seen)
     for name, database in declared.databases.items():
@@ -183,16 +190,25 @@ def _plain(locale: str) -> str:
 def _role(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
     item, there = Item("role", name), seen.roles.get(name)
     before, spec = seen.before(item), {"connections": role.connections, "replication": role.replication}
+    spec |= {} if role.login else {"login": False}
     if spec == before:
         return
     was = before or {"connections": 0, "replication": False}
-    options = ["LOGIN"] if there is None or (before is None and not there.can_login) else []
+    lacks_login = there is None or ((before is None or "login" in before) and not there.can_login)
+    options = ["LOGIN" if role.login else "NOLOGIN"] if lacks_login else []
     if role.connections != was["connections"]:
         options.append(f"CONNECTION LIMIT {int(role.connections) or -1}")
     if role.replication != was["replication"]:
         options.append("REPLICATION" if role.replication else "NOREPLICATION")
     statement = Statement(f"{'ALTER' if there else 'CREATE'} ROLE {{}} {' '.join(options)}", (name,))
     yield Change(item, spec, (statement,) if options else ())
+
+
+def _no_login(name: str, seen: Catalog) -> Iterator[Change]:
+    """Yield the change that takes the login from a group role, also one that a dump or a move has given it."""
+    if (there := seen.roles.get(name)) and (there.can_login or there.verifier):
+        statement = Statement("ALTER ROLE {} NOLOGIN PASSWORD NULL", (name,))
+        yield Change(Item("password", name), None, (statement,))
 
 
 def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:

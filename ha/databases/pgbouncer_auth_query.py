@@ -80,8 +80,10 @@ def keep_lookup_roles(
                     cursor.execute(f"DROP ROLE {role}")
                 continue
             cursor.execute("SELECT FROM pg_roles WHERE rolname = %s", (name,))
-            verb = "ALTER" if cursor.rowcount else "CREATE"
+            verb = "ALTER" if cursor.rowcount and name == LOOKUP else "CREATE"
             statements = [
+                # Never reuse an existing twin: the user who created it could read the verifiers.
+                *([f"DROP ROLE IF EXISTS {role}"] if name != LOOKUP else []),
                 f"{verb} ROLE {role} LOGIN CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD %s",
                 *([f'GRANT "{LOOKUP}" TO {role}'] if name != LOOKUP else []),
                 *defaults(role, "monitor"),

@@ -21,6 +21,7 @@ from ha.databases.pending_statements import BY_CODE_POINT
 from ha.databases.pgbouncer_auth_query import LOOKUP_ROLES, keep_lookup_roles, keep_pool_login
 from ha.databases.platform_passwords import ROLES, VERIFIERS, set_roles
 from ha.databases.platform_tables import TABLES
+from ha.databases.reserved_names import free_reserved_names
 from ha.databases.twin_roles import keep_twins
 from ha.postgres.server import Server
 from ha.postgres.sessions.platform_sessions import AGENT, HOME, NO_TIMEOUTS
@@ -233,6 +234,7 @@ class PlatformRoles:
         return self.keep(spare_clients=spare_clients)
 
     def _keep(self, session: psycopg2.extensions.connection, spare_clients: bool) -> bool:
+        free_reserved_names(session)
         brought = self._dumps.changed_roles(_verifiers(session))
         done = set_roles(session, self._settings.secrets, spare_clients=spare_clients)
         self._dumps.leave(verifiers := _verifiers(session))

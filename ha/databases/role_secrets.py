@@ -70,6 +70,7 @@ class RoleSecrets:
         found = {
             name: self._known.get(name, "") if role.secret else getattr(self._mounted, f"{name}_password", "")
             for name, role in roles.items()
+            if role.login
         }
         return {name: password for name, password in found.items() if password.strip()}
 

@@ -48,7 +48,7 @@ def start(instance: Instance) -> list[Route]:
 
     password = SourcePassword(KubernetesApi(), (settings.move or {})["secret"])
     platform = Platform(
-        term, lambda: instance.declared.now, instance.databases.passwords, password, Poolers(settings)
+        term, instance.databases.adopted, instance.databases.passwords, password, Poolers(settings)
     )
     mover = Mover(Context(settings, platform))
 

@@ -135,8 +135,9 @@ def _require_ready(move: Context, scope: Scope, *, disconnect: bool) -> list[str
             " Point them at port 6432 here, or add --disconnect"
         )
     verifiers = dict(move.target.admin(scope).rows("SELECT rolname, rolpassword FROM pg_authid"))
+    groups = {name for name, one in move.platform.declared().roles.items() if not one.login}
     for role, (password, _) in move.logins(state).items():
-        if not fits_verifier(password, verifiers.get(role)):
+        if role not in groups and not fits_verifier(password, verifiers.get(role)):
             raise MoveError(
                 f"the role {role} does not have the password of its Secret here yet; see `ha status`"
             )

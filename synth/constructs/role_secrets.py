@@ -122,18 +122,23 @@ def databases_json(settings: Settings) -> dict[str, Any]:
             **({"namespaces": copies} if (copies := other_namespaces(settings, one)) else {}),
             **({"secret_name": second} if (second := second_name(settings, one)) else {}),
             **_secret_settings(settings, one),
+            **({"attributes": attributes} if (attributes := one.role.attributes) else {}),
+            **({} if one.role.login else {"login": False}),
         }
-        for one in settings.logins
+        for one in (*settings.logins, *settings.groups)
     }
+    # An older agent would give a login to everything in `roles`.
+    groups = {one.name: roles.pop(one.name) for one in settings.groups}
+    declared = {"databases": databases, "roles": roles} | ({"groups": groups} if groups else {})
     if not with_secret:
-        return {"databases": databases, "roles": roles}
+        return declared
     # All roles share one set of templates, because the ConfigMap's size limits the number of roles.
     role_secrets = {
         "keys": key_templates(settings, settings.host(READ_WRITE_SERVICE)),
         "fallback_host": settings.host(HEADLESS_SERVICE) if settings.tls_secret else "",
         **({"addresses": addresses} if (addresses := fixed_addresses(settings)) else {}),
     }
-    return {"databases": databases, "roles": roles, "role_secrets": role_secrets}
+    return declared | {"role_secrets": role_secrets}
 
 
 def secret_keys(settings: Settings, login: Login) -> dict[str, str]:

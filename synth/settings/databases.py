@@ -80,6 +80,16 @@ PREDEFINED = (
     *("pg_use_reserved_connections", "pg_write_all_data"),
 )
 """The predefined PostgreSQL roles that may be granted."""
+OF_LOGINS = (
+    "connections",
+    "replication",
+    "twin_of",
+    "namespaces",
+    "password_from",
+    "secret_name",
+    "secret_keys",
+)
+"""The settings that mean nothing for a group role."""
 SYSTEM_NAMESPACE = re.compile(r"kube-(system|public|node-lease)|openshift(-.*)?|gke-managed-.*")
 """The namespaces of Kubernetes and its distributions, whose service accounts and Secrets control the cluster."""
 UNSAFE = ("pg_execute_server_program", "pg_read_server_files", "pg_write_server_files")
@@ -127,13 +137,14 @@ class PasswordSource:
 
 @group
 class Role:
-    """A login role, with its password in the Secret `db-NAME`. It is never dropped."""
+    """A role, with its password in the Secret `db-NAME`. It is never dropped."""
 
     member_of: Annotated[tuple[str, ...], Field(alias="in")] = ()
     """Roles granted to this role: other configured roles, or predefined ones such as `pg_read_all_data`."""
     databases: tuple[DatabaseName, ...] = ()
     """Databases that the role may connect to, besides those it owns or has in `access`.
-    If it has none of these, it may connect to all configured databases.
+    If it has none of these, it may connect to all configured databases, unless it is a group or has `createdb` or
+    `createrole`.
     """
     connections: Annotated[int, IntRange(0, 10000)] = 0
     """The role's connection limit on each instance; 0 means no limit."""
@@ -158,6 +169,22 @@ class Role:
     """
     secret_keys: dict[SecretKey, SecretKey] = field(default_factory=dict)
     """Extra keys of the role's Secret, each with the key that it repeats, such as `{username: user}`."""
+    login: Flag = True
+    """If false, this is a group role for `in`, without a password or Secret. Its members get its databases."""
+    createdb: Flag = False
+    """Whether the role may create databases. The agent closes each to `PUBLIC`."""
+    createrole: Flag = False
+    """Whether the role may create roles, and manage those. See docs/how-to/roles.md before you declare one later."""
+
+    def __post_init__(self) -> None:
+        for name in () if self.login else OF_LOGINS:
+            is_set = self.password_from.secret if name == "password_from" else getattr(self, name)
+            require(not is_set, name, "is set for a role with login: false; set it for a member")
+
+    @property
+    def attributes(self) -> list[str]:
+        """Those of CREATEDB and CREATEROLE that the role has."""
+        return ["CREATEDB"] * self.createdb + ["CREATEROLE"] * self.createrole
 
     @property
     def granted_access(self) -> dict[str, str]:
@@ -215,8 +242,9 @@ def validate_databases(
 
 
 def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iterator[Login]:
-    """Yield every login role, including database owners that are not listed in `roles`."""
+    """Yield every role, including group roles and the database owners that are not listed in `roles`."""
     plain, every_database = Role(), tuple(databases)
+    groups = {name for name, role in roles.items() if not role.login}
     owned: dict[str, list[str]] = {}
     for name, database in databases.items():
         owned.setdefault(database.owner or name, []).append(name)
@@ -228,8 +256,15 @@ def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iter
             )
         acts_as = role.twin_of or name
         original = roles.get(acts_as, plain)
-        named = dict.fromkeys([*owned.get(acts_as, ()), *original.databases, *original.granted_access])
-        names_none = not (named or original.access)
+        sources = {acts_as: original} | {
+            one: roles[one] for one in sorted(groups and groups & granted_roles(acts_as, roles))
+        }
+        named = dict.fromkeys(
+            database
+            for one, source in sources.items()
+            for database in (*owned.get(one, ()), *source.databases, *source.granted_access)
+        )
+        names_none = original.login and not (named or original.access or original.attributes)
         yield Login(name, role, every_database if names_none else tuple(named), names_none)
 
 
@@ -287,6 +322,9 @@ def _check_twins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -
         why = f"names {other}; there is no such role: write a database's owner, or another one of `roles`"
         require(other in every and other != name, setting, why)
         require(not roles.get(other, Role()).twin_of, setting, f"names {other}, which is a twin itself")
+        require(roles.get(other, Role()).login, setting, f"names {other}, which has no login")
+        why = f"is set for a twin, which acts as {other}; set it for that role"
+        require(not role.attributes, f"roles.{name}.{'createdb' if role.createdb else 'createrole'}", why)
         first = twins.setdefault(other, name)
         require(first == name, setting, f"names {other}, which already has the twin {first}; remove one")
         is_plain = not (role.member_of or role.databases or role.access or name in with_privileges)

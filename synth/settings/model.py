@@ -248,9 +248,11 @@ class Settings:
         check_role_secret_names(self.roles, taken | {self.images.pull_secret: "images.pull_secret"})
         for name in self.own_roles:
             role = self.roles.get(name, Role())
-            why = "is a role of kube-flask's own; remove password_from, secret_name and secret_keys from it"
+            why = "is a role of kube-flask's own; remove login, password_from, secret_name and secret_keys from it"
             require(
-                not (role.password_from.secret or role.secret_name or role.secret_keys), f"roles.{name}", why
+                role.login and not (role.password_from.secret or role.secret_name or role.secret_keys),
+                f"roles.{name}",
+                why,
             )
 
     def _check_parameters(self, configured: dict[str, str]) -> None:
@@ -326,7 +328,14 @@ class Settings:
     @property
     def logins(self) -> tuple[Login, ...]:
         """The login roles of the applications and of the exporter."""
-        return self.monitoring.beside(logins(self._of_applications, self.roles))
+        return self.monitoring.beside(
+            one for one in logins(self._of_applications, self.roles) if one.role.login
+        )
+
+    @property
+    def groups(self) -> tuple[Login, ...]:
+        """The roles without a login."""
+        return tuple(one for one in logins(self._of_applications, self.roles) if not one.role.login)
 
     @property
     def sync_standbys(self) -> int:

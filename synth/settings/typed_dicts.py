@@ -59,6 +59,9 @@ RoleDict = TypedDict("RoleDict", {
     "password_from": PasswordSourceDict,
     "secret_name": str,
     "secret_keys": Mapping[str, str],
+    "login": bool,
+    "createdb": bool,
+    "createrole": bool,
 }, total=False)
 
 
