@@ -1,4 +1,4 @@
-"""Fuzz the messages that pgpool reads before login, under AddressSanitizer and UndefinedBehaviorSanitizer.
+"""Fuzz pgpool's login, and drain its sessions, under AddressSanitizer and UndefinedBehaviorSanitizer.
 
 The test needs Docker but no cluster: PostgreSQL, pgpool and the fuzzer share one container without a network.
 """
@@ -24,17 +24,25 @@ def _leaves_it_healthy() -> None:
     """Replace the fixture of the same name in conftest.py, which needs the cluster."""
 
 
-def test_malformed_logins_cause_no_sanitizer_report(settings: Settings, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "program",
+    [["e2e.pgpool_sandbox", f"--seed={SEED}", f"--cases={CASES}"], ["e2e.pgpool_sandbox.drains"]],
+    ids=["malformed logins", "drains and waiting logins"],
+)
+def test_the_sandbox_passes_without_a_sanitizer_report(
+    settings: Settings, tmp_path: Path, program: list[str]
+) -> None:
     shell, name = Shell(tmp_path / "log"), f"pgpool-fuzz-{uuid.uuid4().hex[:8]}"
     options = [
         f"--name={name}",
         "--network=none",
         "--cpu-shares=2",
+        "--entrypoint=python3",
         f"--volume={settings.root / 'e2e'}:/opt/kube-flask/src/e2e:ro",
         *(f"--add-host={host}:{address}" for host, address in INSTANCES.items()),
     ]
     with sanitizer_image(shell, settings, "pgpool-sandbox") as image:
-        command = ["docker", "run", *options, image, f"--seed={SEED}", f"--cases={CASES}"]
+        command = ["docker", "run", *options, image, "-m", *program]
         try:
             run = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
         finally:

@@ -46,6 +46,9 @@ HA_JSON = {
         "search_primary_timeout_s": 30,
     },
 }
+SETTINGS = Settings.parse(
+    HA_JSON, Secrets(monitor_password=PASSWORD, pcp_password=PASSWORD, read_token=PASSWORD), "pgpool"
+)
 OVERRIDES = {
     "listen_addresses": f"'{POOLER}'",
     # Replace a child at once when a bad packet makes it exit. Dynamic management checks only every 2 s.
@@ -56,8 +59,9 @@ OVERRIDES = {
 
 def connect(user: str = POOLER_ROLE, port: int = PORT, **options: str) -> psycopg2.extensions.connection:
     """Log in through pgpool, in autocommit mode. Raises psycopg2.OperationalError."""
+    options = {"connect_timeout": "30", **options}
     connection = psycopg2.connect(
-        host=POOLER, port=port, user=user, password=PASSWORD, dbname=DATABASE, connect_timeout=30, **options
+        host=POOLER, port=port, user=user, password=PASSWORD, dbname=DATABASE, **options
     )
     connection.autocommit = True
     return connection
@@ -77,13 +81,12 @@ def _postgres(data: Path, address: str) -> Iterator[Path]:
     try:
         yield sockets
     finally:
-        _run("pg_ctl", "stop", "-D", data, "-m", "immediate")
+        if (data / "postmaster.pid").exists():
+            _run("pg_ctl", "stop", "-D", data, "-m", "immediate")
 
 
 def _configure_pgpool(folder: Path, verifier: str) -> None:
-    secrets = Secrets(monitor_password=PASSWORD, pcp_password=PASSWORD, read_token=PASSWORD)
-    settings = Settings.parse(HA_JSON, secrets, "pgpool")
-    config.write(settings, folder, {POOLER_ROLE: PASSWORD}, verifiers={(POOLER_ROLE, PASSWORD): verifier})
+    config.write(SETTINGS, folder, {POOLER_ROLE: PASSWORD}, verifiers={(POOLER_ROLE, PASSWORD): verifier})
     text = (folder / "pgpool.conf").read_text()
     for key, value in OVERRIDES.items():
         text = re.sub(rf"(?m)^{key} = .*", f"{key} = {value}", text)

@@ -1,7 +1,7 @@
-"""Pause PgBouncer in every pooler pod before a switchover, so that no pooled transaction is aborted.
+"""Pause PgBouncer and pgpool's sessions in every pooler pod before a switchover, so that no transaction is aborted.
 
 During a pause all clients wait for the slowest open transaction. So each attempt is short, and none is made while a
-long transaction is open. The pooler's side is in ha/pgpool/pgbouncer_control.py.
+long transaction is open. The pooler's side is in ha/pgpool/pgbouncer_control.py and session_gate.py.
 """
 
 from __future__ import annotations

@@ -58,6 +58,8 @@ The Service `pgpool-ro` is one address for all poolers, so a client that is rout
 node drain with all cores busy, kube-proxy learns up to 7 s late that a pod is terminating. The probe is stopped during
 this time, which must stay below the 12 s after which a silent probe restarts pgpool (SILENT_S in reconcile.py).
 """
+CLOSE_S = 5.0
+"""After DRAIN_S, pgpool's sessions get this long to finish their transactions."""
 
 
 class Agent:
@@ -120,6 +122,7 @@ class Agent:
         self._renewed.clear()
         pool.facts = pool.observer.start()
         self._resize()
+        pool.gate.follow(pool.facts, time.monotonic())
         pool.pgpool.ensure_running(time.monotonic(), self._states())
         pool.observer.probe.start()
         self._rounds(stop)
@@ -133,9 +136,17 @@ class Agent:
         # Keep running rounds: a node drain may also move the primary while clients are still connected here.
         self._rounds(drained)
         pool.observer.stop()
+        self._stop_poolers()
+
+    def _stop_poolers(self) -> None:
+        """Stop PgBouncer and pgpool, each once its clients are between transactions or the time is up."""
+        pool, deadline = self.pool, time.monotonic() + CLOSE_S
+        pool.gate.close_sessions()
+        if pool.pooled:
+            pool.pooled.stop()
+        if not pool.gate.is_quiet_by(deadline, standbys=True):
+            log.warning("stopping pgpool, although some of its sessions are in a transaction")
         pool.pgpool.stop()
-        if pooled:
-            pooled.stop()
 
     def start_move(self) -> list[Route]:
         """Start following the route of a move if the settings have one, and return its HTTP route."""
@@ -211,6 +222,8 @@ class Agent:
         action = decide(facts, pool.since, self._history, now, self._settings.failpoints)
         if action.do != "nothing":
             self._act(action, facts, now)
+        # After the action, so that the logins that wake up do not compete with it for the CPU.
+        pool.gate.follow(facts, now)
         if action.do != "nothing" or troubled(facts):
             self._unsettled_until = time.monotonic() + UNSETTLED_S
 

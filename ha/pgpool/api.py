@@ -91,14 +91,14 @@ def _pooled_routes(pooled: PooledPort, token: str | Callable[[str], bool]) -> li
     """Return the routes that the primary calls before a switchover (ha/failover/pause_pgbouncer.py)."""
 
     def busy(_: Any) -> Answer:
-        """List the PostgreSQL backend pids that are in a PgBouncer client's transaction."""
+        """List the PostgreSQL backend pids whose transactions a switchover waits for."""
         try:
-            return Answer(200, {"busy": [row["remote_pid"] for row in pooled.pgbouncer.busy()]})
+            return Answer(200, {"busy": pooled.busy_pids()})
         except QueryFailed as error:
             return Answer(503, str(error))
 
     def hold(_: Any) -> Answer:
-        """Pause or resume PgBouncer, as the primary's agent requests."""
+        """Pause or resume PgBouncer and pgpool's sessions, as the primary's agent requests."""
         try:
             return Answer(200, {"drained": pooled.hold()})
         except (OSError, ValueError, CommandFailed) as error:

@@ -14,7 +14,6 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from dataclasses import dataclass
 from pathlib import Path
 
 from ha.base import twin_logins
@@ -26,14 +25,14 @@ from ha.pgpool.connection_budget import budget
 from ha.pgpool.pgbouncer_limits import CALM_S
 from ha.pgpool.pgbouncer_process import CONSOLE, WAIT_S, Pgbouncer, Redirects
 from ha.pgpool.servers import as_pool_agent
+from ha.pgpool.session_gate import SessionGate
 from ha.pgpool.status import PoolFacts
+from ha.pgpool.upstream import LEASE_S, Upstream, next_upstream
 from ha.postgres.sessions.sql import QueryFailed, SqlSession, ask
 
 __all__ = ["PooledPort", "Upstream", "next_upstream"]
 
 log = logging.getLogger("ha.pooled")
-LEASE_S = 10.0
-"""A requested hold expires after this time if the primary has not changed."""
 HOLD_REQUEST_S = 1.0
 """The timeout for asking the primary's agent whether it wants a hold."""
 SILENT_S = 15.0
@@ -52,41 +51,21 @@ SELECT current_setting('max_connections')::int - greatest(0, current_setting('su
 """max_connections without the reserved slots beyond the 13 that synth counts."""
 
 
-@dataclass(frozen=True)
-class Upstream:
-    """A primary in one epoch. An instance that is elected again counts as new, because its old sessions are gone."""
-
-    name: str
-    address: str
-    epoch: int
-
-
-def next_upstream(facts: PoolFacts, now: Upstream | None, *, held: bool, doubted: bool) -> Upstream | None:
-    """Return the primary to which transactions should go, or None if they should wait.
-
-    now: the primary that PgBouncer used last.
-    held: transactions are on hold at present.
-    doubted: that primary has requested a hold, or has closed a session since `facts` were collected.
-    """
-    if (truth := facts.truth) is not None:
-        found = Upstream(truth.name, truth.address, truth.epoch)
-        # Wait until the primary accepts clients. PgBouncer remembers a refused server login, and then rejects the next
-        # clients too.
-        return found if truth.is_open and not (doubted and found == now) else None
-    if now is None or doubted or any(node.epoch > now.epoch for node in facts.nodes):
-        return None
-    node = facts.node(now.name)
-    if node.refuses or node.full:
-        return now
-    # Do not pause only because the primary answers late: PAUSE would close server sessions that still work.
-    has_failed = not node.error or node.gone or facts.is_lost_by_standbys(now.name)
-    return None if has_failed or held else now
-
-
 class PooledPort:
-    """Controls one PgBouncer. One thread calls `follow` and HTTP threads call `hold`; a lock serialises them."""
+    """Controls one PgBouncer. One thread calls `follow` and HTTP threads call `hold`; a lock serialises them.
 
-    def __init__(self, settings: Settings, pooled: Pooled, run: Path, beat: Callable[[], None]) -> None:
+    gate: pgpool's sessions, to which `hold` passes the primary's requests.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        pooled: Pooled,
+        run: Path,
+        beat: Callable[[], None],
+        gate: SessionGate | None = None,
+    ) -> None:
+        self._gate = gate or SessionGate(settings, run)
         self._settings, self._port, self._pool_size = settings, pooled.port, pooled.sessions
         self._max_connections = settings.postgres.max_connections
         self.pgbouncer = Pgbouncer(settings, pooled, run, beat)
@@ -274,7 +253,7 @@ class PooledPort:
             return limiter.poll()
 
     def hold(self) -> bool:
-        """Pause or resume, as the primary's agent requests. Return whether PgBouncer is paused and drained.
+        """Pause or resume, as the primary's agent requests. Return whether all sessions are paused and drained.
 
         This method fetches the request from the primary instead of trusting the caller. So the read token alone cannot
         stop clients, and a delayed call does no harm. Raises OSError, ValueError and CommandFailed.
@@ -286,6 +265,7 @@ class PooledPort:
             with closing(Poller(self._settings, upstream.address, HOLD_REQUEST_S)) as primary:
                 status = primary.get("status")
             within_s, began = status.get("hold_pools_s"), time.monotonic()
+            self._gate.apply(upstream, status, began)
             with self._lock:
                 if upstream != self.upstream:
                     return False
@@ -303,7 +283,12 @@ class PooledPort:
                     self._long_wait_until = began + for_s + WAIT_S
                     self.pgbouncer.let_clients_wait(for_s + WAIT_S)
                 self._pause(within_s / 2, f"{upstream.name} is starting a switchover")
-        return self.is_quiet_by(began + within_s)
+        deadline = began + within_s
+        return self.is_quiet_by(deadline) and self._gate.is_quiet_by(deadline)
+
+    def busy_pids(self) -> list[int]:
+        """Return the backends of PgBouncer's open transactions and of pgpool's sessions. Raises QueryFailed."""
+        return [*(row["remote_pid"] for row in self.pgbouncer.busy()), *self._gate.backend_pids()]
 
     def is_quiet_by(self, deadline: float) -> bool:
         """Wait until no transaction is open, and return whether that happened in time. Raises QueryFailed."""

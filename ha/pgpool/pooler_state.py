@@ -18,6 +18,7 @@ from ha.pgpool import children
 from ha.pgpool.pgbouncer_control import PooledPort
 from ha.pgpool.process import Pgpool
 from ha.pgpool.servers import Observer
+from ha.pgpool.session_gate import SessionGate
 from ha.pgpool.status import PoolFacts, view_primary
 from ha.pgpool.wakeup import Wakeup
 
@@ -31,7 +32,12 @@ class Pool:
         self.settings = settings
         self.heart = Heartbeat()
         self.pgpool = Pgpool(settings, run, self.heart)
-        self.pooled = PooledPort(settings, settings.pooled, run, self.heart.beat) if settings.pooled else None
+        self.gate = SessionGate(settings, run)
+        self.pooled = (
+            PooledPort(settings, settings.pooled, run, self.heart.beat, self.gate)
+            if settings.pooled
+            else None
+        )
         self.woken = Wakeup()
         self.observer = Observer(settings, self.woken.set)
         self.facts = PoolFacts(None, ())

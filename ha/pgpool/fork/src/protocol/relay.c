@@ -11,6 +11,9 @@
  * reset and cached for the next client with the same startup parameters. The
  * cache is the first entry of pgpool's own connection pool, so relayed and
  * read/write-split sessions share the cached connections.
+ *
+ * Before a switchover, and when the pod terminates, the pooler agent has the
+ * sessions drained: each stops forwarding requests between two transactions.
  */
 #include "config.h"
 
@@ -37,6 +40,7 @@
 #include "parser/nodes.h"
 #include "parser/parser.h"
 #include "pool_config_variables.h"
+#include "protocol/gate.h"
 #include "protocol/pool_connection_pool.h"
 #include "protocol/pool_pg_utils.h"
 #include "protocol/pool_process_query.h"
@@ -58,6 +62,11 @@
 #define CACHE_S		3			/* cache lifetime; DROP DATABASE waits only 5 s */
 #define TIMEOUT_MS	5000		/* timeout for a reset, a cancel, or a closing peer */
 
+/* How a drain chooses the moment to stop a session; see may_stop() */
+#define QUIET_MS	100			/* a client this quiet has no request to follow */
+#define CHECKED_MS	300			/* the same, after a connection check */
+#define MAX_EXTRA	4			/* requests that may pass after a check */
+
 /* Bytes received from one side and not yet sent to the other */
 typedef struct
 {
@@ -74,8 +83,8 @@ typedef struct
 	int			node;
 
 	/* client to server */
-	int			held;			/* length of an incomplete header that is held back */
-	int			held_at;		/* offset of that header in up.buf */
+	int			held;			/* bytes held back: part of a header, or see parked */
+	int			held_at;		/* offset of those bytes in up.buf */
 	int64		up_rest;		/* bytes left of the current message */
 	int			awaited;		/* ReadyForQuery messages that are still due */
 	char		last_request;	/* type of the last message that asked for one */
@@ -88,6 +97,22 @@ typedef struct
 	bool		left;			/* nothing more will be read from the client */
 	bool		gone;			/* the client has closed its socket */
 
+	/* login */
+	bool		as_primary;		/* the backend was chosen as the primary */
+	bool		monitors;		/* the client is pgpool's monitoring user */
+	bool		overtaken;		/* a failover of pgpool came before the login */
+
+	/* drain */
+	bool		exempt;			/* it monitors or replicates, and is not drained */
+	int64		draining_since; /* 0 if no drain is requested */
+	bool		closing;		/* the drain ends with closing the session */
+	bool		stopped;		/* the agent takes this session for quiet */
+	bool		parked;			/* the held bytes begin a request that must wait */
+	int			extra;			/* requests that have passed after a check */
+	int64		answered_at;	/* time of the last ReadyForQuery */
+	int			seen;			/* SEEN_ bits since the backend was last idle */
+	bool		checked;		/* the last exchange announces a transaction */
+
 	/* server to client */
 	int			head_len;
 	int64		down_rest;
@@ -96,11 +121,20 @@ typedef struct
 	char		body[SHORT];
 }			Relay;
 
+#define SEEN_PARSE			0x01
+#define SEEN_COMMAND		0x02
+#define SEEN_EMPTY_QUERY	0x04
+#define SEEN_ONE			0x08	/* the row that SELECT 1 returns */
+#define SEEN_TRANSACTION	0x10
+
 static Flow up;
 static Flow down;
 static Relay relay;
 
 static int	read_some(POOL_CONNECTION * from, char *buf, int size);
+static void mark_disconnected(POOL_CONNECTION_POOL * pool);
+static bool is_idle(void);
+static bool write_some(POOL_CONNECTION * to, Flow *flow);
 
 static bool
 is_up(int node)
@@ -233,7 +267,7 @@ choose_server(bool reads, bool any_backend, const bool *tried)
 	double		r;
 	int			i;
 
-	if (primary >= 0 && (!is_up(primary) || tried[primary]))
+	if (primary >= 0 && (!is_up(primary) || tried[primary] || (!any_backend && !gate_admits(primary))))
 		primary = -1;
 	if (primary >= 0 && !(reads && pool_config->load_balance_mode))
 		return primary;
@@ -498,6 +532,21 @@ channel_binding_would_fail(void)
 }
 
 /*
+ * Make the main process and the agent see this session before it uses its
+ * backend. Return false if a failover or a drain has come first.
+ */
+static bool
+claim_server(void)
+{
+	if (!relay.monitors)
+		gate_mark_busy(relay.as_primary ? BUSY_ON_PRIMARY : BUSY_ON_STANDBY);
+	if (relay.as_primary && !relay.monitors && !gate_admits(relay.node))
+		return false;
+	relay.overtaken = !gate_claim(relay.node, relay.as_primary);
+	return !relay.overtaken;
+}
+
+/*
  * Connect and log in to a backend, up to its first ReadyForQuery. On failure,
  * the backend's ErrorResponse, if any, is left in relay.body.
  */
@@ -521,6 +570,12 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 		fd = connect_inet_domain_socket(node, false);
 	if (fd < 0)
 		return false;
+	/* only now, so that a login that tries a dead node survives the failover */
+	if (!claim_server())
+	{
+		close(fd);
+		return false;
+	}
 
 	MemoryContextSwitchTo(TopMemoryContext);
 	i = in_use_backend_id(pool);
@@ -555,7 +610,7 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 					forward_authentication(body, len);
 				else if (!authenticated && authenticate(body, len, &scram))
 				{
-					authenticated = true;
+					authenticated = relay.auth_started = true;
 					send_to_client('R', "\0\0\0\0", 4);
 				}
 				break;
@@ -581,7 +636,7 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 			case 'E':
 				relay.body_len = Min(len, SHORT);
 				memcpy(relay.body, body, relay.body_len);
-				if (authenticated || relay.auth_started)
+				if (relay.auth_started)
 				{
 					send_to_client('E', body, len);
 					pool_flush(relay.client);
@@ -609,22 +664,23 @@ is_quiet(POOL_CONNECTION * server)
 }
 
 /*
- * Choose a backend, and reuse a cached connection to it or log in. On failure,
- * send the client an error and return false.
+ * Choose a backend, and reuse a cached connection to it or log in.
  */
 static bool
-find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
+try_servers(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 {
 	bool		tried[MAX_NUM_BACKENDS] = {false};
-	bool		probes = strcmp(sp->user, pool_config->health_check_user) == 0;
 	int			node;
 	int			i;
 
+	relay.as_primary = relay.overtaken = false;
 	relay.body_len = 0;
-	while ((node = choose_server(reads, probes, tried)) >= 0)
+	while ((node = choose_server(reads, relay.monitors, tried)) >= 0)
 	{
 		tried[node] = true;
 		relay.node = node;
+		/* pgpool's primary may have changed since choose_server() read it */
+		relay.as_primary = node == REAL_PRIMARY_NODE_ID || !(reads || relay.monitors);
 		/*
 		 * kill_failover_children() finds the users of a failed backend by this
 		 */
@@ -638,6 +694,8 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 			close_server(pool, node);
 		if (CONNECTION_SLOT(pool, node))
 		{
+			if (!claim_server())
+				return false;
 			relay.server = CONNECTION(pool, node);
 			relay.cached = true;
 			send_to_client('R', "\0\0\0\0", 4);
@@ -647,12 +705,50 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 			return true;
 		if (CONNECTION_SLOT(pool, node))
 			close_server(pool, node);
-		if (relay.left)
-			return false;
+		gate_release();
 		/* the client cannot restart its authentication with another backend */
-		if (relay.auth_started)
+		if (relay.auth_started || relay.overtaken)
 			break;
 	}
+	return false;
+}
+
+/*
+ * Return whether the primary has refused the login for a reason that the next
+ * primary would have too: any but "starting up" and "shutting down" (57P0x).
+ */
+static bool
+is_refused_for_good(void)
+{
+	return relay.as_primary && relay.body_len > 0 && !memmem(relay.body, relay.body_len, "\0C57P0", 6);
+}
+
+/*
+ * Get a backend connection, and wait for the next primary if necessary. On
+ * failure, send the client an error and return false.
+ */
+static bool
+find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
+{
+	LoginWait	wait;
+
+	gate_begin_wait(&wait);
+	while (!try_servers(pool, sp, reads))
+	{
+		mark_disconnected(pool);
+		if (relay.left)
+			return false;
+		/* the agent's probe must learn at once that no backend works */
+		if (relay.auth_started || is_refused_for_good() || (relay.monitors && !relay.overtaken))
+			goto refuse;
+		relay_close_servers();
+		if (!gate_wait(relay.client, &wait, reads, relay.overtaken))
+			goto refuse;
+		follow_failover();
+	}
+	return true;
+
+refuse:
 	if (relay.body_len)
 	{
 		send_to_client('E', relay.body, relay.body_len);
@@ -663,6 +759,171 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 								reads ? "no server can be reached" : "the primary cannot be reached",
 								"", "", __FILE__, __LINE__);
 	return false;
+}
+
+/* ------------------------------------------------------------------ drain */
+
+/*
+ * Note a complete message from the backend, to recognise the exchanges that a
+ * client follows at once with a transaction, and whose success it relies on:
+ *
+ * - a connection pool's check: an empty query, or SELECT 1 by itself
+ * - a statement that was only prepared, as by lib/pq before each execution
+ *
+ * The replies show these even if the client runs them as prepared statements.
+ */
+static void
+note_reply(char kind, const char *body, int len)
+{
+	if (kind == '1')
+		relay.seen |= SEEN_PARSE;
+	else if (kind == 'C' || kind == 'E')
+		relay.seen |= SEEN_COMMAND;
+	else if (kind == 'I')
+		relay.seen |= SEEN_EMPTY_QUERY;
+	else if (kind == 'D' && ((len == 7 && memcmp(body, "\0\1\0\0\0\1" "1", 7) == 0) ||
+							 (len == 10 && memcmp(body, "\0\1\0\0\0\4\0\0\0\1", 10) == 0)))
+		relay.seen |= SEEN_ONE;
+	else if (kind == 'Z' && *body != 'I')
+		relay.seen |= SEEN_TRANSACTION;
+	else if (kind == 'Z')
+	{
+		relay.checked = (relay.seen & SEEN_EMPTY_QUERY) || relay.seen == SEEN_PARSE ||
+			(relay.seen & (SEEN_ONE | SEEN_TRANSACTION)) == SEEN_ONE;
+		relay.seen = 0;
+		relay.answered_at = monotonic_ms();
+	}
+	else if (kind == 'W')
+	{
+		/* a replication stream has no end, so the agent must not wait for one */
+		relay.exempt = true;
+		relay.draining_since = 0;
+		gate_mark_quiet();
+	}
+}
+
+/*
+ * Return for how many more milliseconds an idle session's client may be about
+ * to continue its work.
+ */
+static int
+ms_until_quiet(void)
+{
+	return Max(0, relay.answered_at + (relay.checked ? CHECKED_MS : QUIET_MS) - monotonic_ms());
+}
+
+/*
+ * Return whether a drain may stop this idle session.
+ *
+ * The best moment is when the client is quiet: a pool then checks the
+ * connection before its next use. A client that is never quiet is stopped
+ * after any exchange but a check, so that its next check is what fails.
+ */
+static bool
+may_stop(void)
+{
+	if (ms_until_quiet() == 0)
+		return true;
+	return monotonic_ms() - relay.draining_since >= QUIET_MS && (!relay.checked || relay.extra >= MAX_EXTRA);
+}
+
+/*
+ * Return whether a message of this type has to wait because of a drain.
+ */
+static bool
+must_park(char kind)
+{
+	if (!relay.draining_since || kind == 'X')
+		return false;
+	if (relay.stopped)
+		return true;
+	if (relay.unsynced || relay.gone || (kind != 'Q' && kind != 'P' && kind != 'B'))
+		return false;
+	/* in a pipeline, only the replies show whether a transaction has ended */
+	if (relay.awaited > 0)
+		return true;
+	if (relay.server->tstate != 'I')
+		return false;
+	if (may_stop())
+		return true;
+	relay.extra += monotonic_ms() - relay.draining_since >= QUIET_MS;
+	return false;
+}
+
+static void
+mark_busy(void)
+{
+	if (relay.exempt)
+		return;
+	gate_mark_busy(relay.as_primary ? BUSY_ON_PRIMARY : BUSY_ON_STANDBY);
+	if (relay.as_primary)
+		gate_mark_busy(ntohl(CONNECTION_SLOT(relay.pool, relay.node)->pid));
+}
+
+/*
+ * Begin or end a drain, as the agent's flags say.
+ */
+static void
+read_drain_flags(void)
+{
+	/* lock first: the agent raises a flag first, and then looks for locks */
+	if (relay.stopped)
+		mark_busy();
+	relay.closing = gate_is_raised(GATE_CLOSE);
+	if (relay.closing || (relay.as_primary && gate_is_raised(GATE_PAUSE)))
+	{
+		if (!relay.draining_since)
+			relay.draining_since = monotonic_ms();
+		if (relay.stopped && !relay.closing)
+			gate_mark_quiet();
+		return;
+	}
+	relay.draining_since = relay.extra = 0;
+	relay.stopped = false;
+}
+
+/*
+ * Close a stopped session as PostgreSQL does at a shutdown. A request that
+ * arrives meanwhile is discarded: closing a socket with unread data would
+ * reset the connection, and the client might not get the error.
+ */
+static void
+close_stopped_session(void)
+{
+	static const char error[] = "SFATAL\0VFATAL\0C57P01\0Mterminating connection because the pooler is shutting down\0";
+	struct pollfd fd = {relay.client->fd, POLLIN};
+	int			size = htonl(sizeof(error) + 4);
+	int64		until = monotonic_ms() + QUIET_MS;
+
+	down.buf[0] = 'E';
+	memcpy(down.buf + 1, &size, sizeof(size));
+	memcpy(down.buf + HEADER, error, sizeof(error));
+	down.start = 0;
+	down.end = HEADER + sizeof(error);
+	(void) write_some(relay.client, &down);
+	shutdown(fd.fd, SHUT_WR);
+	while (monotonic_ms() < until && poll(&fd, 1, QUIET_MS) > 0 && recv(fd.fd, up.buf, CHUNK, MSG_DONTWAIT) > 0)
+		;
+}
+
+/*
+ * Stop a draining session if this is the moment. Return how long to sleep
+ * before the next call, in milliseconds, or -1 to sleep until something happens.
+ *
+ * A paused session stays open. The primary's shutdown closes it, and if the
+ * switchover is called off, it continues without an error.
+ */
+static int
+advance_drain(void)
+{
+	if (!relay.draining_since || relay.stopped || !is_idle() || up.start < up.end || down.start < down.end)
+		return -1;
+	if (!may_stop())
+		return Min(ms_until_quiet(), QUIET_MS / 4);
+	relay.stopped = true;
+	if (!relay.closing)
+		gate_mark_quiet();
+	return -1;
 }
 
 /* ----------------------------------------------------------------- client */
@@ -910,6 +1171,11 @@ track_client(char *p, int len)
 			relay.broken = true;
 			return len;
 		}
+		if (must_park(p[at]))
+		{
+			relay.parked = true;
+			break;
+		}
 		switch (p[at])
 		{
 			case 'X':
@@ -975,7 +1241,9 @@ track_server(char *p, int len)
 		else
 		{
 			n = Min(relay.down_rest, len);
-			if ((relay.head[0] == 'Z' || relay.head[0] == 'S' || relay.head[0] == 'C') && relay.body_len + n <= SHORT)
+			if ((relay.head[0] == 'Z' || relay.head[0] == 'S' || relay.head[0] == 'C' ||
+				 (relay.head[0] == 'D' && get_int(relay.head + 1) <= 14)) &&
+				relay.body_len + n <= SHORT)
 			{
 				memcpy(relay.body + relay.body_len, p, n);
 				relay.body_len += n;
@@ -987,6 +1255,7 @@ track_server(char *p, int len)
 		if (relay.down_rest > 0)
 			continue;
 
+		note_reply(relay.head[0], relay.body, relay.body_len);
 		if (relay.head[0] == 'Z')
 		{
 			relay.awaited--;
@@ -1157,25 +1426,43 @@ write_some(POOL_CONNECTION * to, Flow *flow)
 }
 
 /*
+ * Move the bytes that were held back to the start of the empty buffer.
+ */
+static void
+rewind_up(void)
+{
+	memmove(up.buf, up.buf + relay.held_at, relay.held);
+	up.start = up.end = relay.held_at = 0;
+}
+
+/*
+ * Queue the first "all" bytes of the buffer for the backend, or hold them back.
+ */
+static void
+queue_for_server(int all)
+{
+	int			n;
+
+	relay.parked = false;
+	n = track_client(up.buf, all);
+	up.end = relay.held_at = Max(n, 0);
+	relay.held = n < 0 ? 0 : all - n;
+}
+
+/*
  * Read from the client into the buffer for the backend.
  */
 static void
 read_from_client(void)
 {
-	int			all;
 	int			n;
 
-	memmove(up.buf, up.buf + relay.held_at, relay.held);
-	up.start = up.end = relay.held_at = 0;
+	rewind_up();
 	n = read_some(relay.client, up.buf + relay.held, CHUNK - relay.held);
 	if (n < 0)
 		relay.left = relay.gone = true;
-	if (n <= 0)
-		return;
-	all = relay.held + n;
-	n = track_client(up.buf, all);
-	up.end = relay.held_at = Max(n, 0);
-	relay.held = n < 0 ? 0 : all - n;
+	if (n > 0)
+		queue_for_server(relay.held + n);
 }
 
 /*
@@ -1190,12 +1477,30 @@ relay_loop(void)
 
 	for (;;)
 	{
-		struct pollfd fds[MAX_NUM_BACKENDS + 2];
+		struct pollfd fds[MAX_NUM_BACKENDS + 4];
 		int			nodes[MAX_NUM_BACKENDS];
 		int			others = 0;
-		bool		listening = up.start == up.end && !relay.left;
-		bool		more = listening && (relay.gone || pool_ssl_pending(client));
+		bool		listening;
+		bool		more;
+		int			drain_ms = advance_drain();
 		int			i;
+
+		if (relay.stopped && relay.closing && !ended && down.start == down.end && relay.head_len == 0)
+		{
+			close_stopped_session();
+			break;
+		}
+		if (relay.parked && up.start == up.end)
+		{
+			rewind_up();
+			queue_for_server(relay.held);
+			/* the request has not reached the backend, and never will */
+			relay.left |= relay.parked && relay.gone;
+			if (relay.parked && !relay.stopped && is_idle() && down.start == down.end)
+				drain_ms = 0;
+		}
+		listening = up.start == up.end && !relay.left && !relay.parked;
+		more = listening && (relay.gone || pool_ssl_pending(client));
 
 		if (relay.left && up.start == up.end && (relay.gone || relay.awaited == 0))
 			break;
@@ -1214,18 +1519,22 @@ relay_loop(void)
 		 * slow
 		 */
 		fds[1].fd = ended || !fds[1].events ? -1 : server->fd;
+		/* watch only the flags that are down: a raised one would not let us sleep */
+		fds[2].fd = relay.exempt || !relay.as_primary || relay.closing ? -1 : gate_fd(relay.draining_since ? GATE_OPEN : GATE_PAUSE);
+		fds[3].fd = relay.exempt || relay.closing ? -1 : gate_fd(GATE_CLOSE);
+		fds[2].events = fds[3].events = POLLIN;
 		for (i = 0; i < NUM_BACKENDS; i++)
 			if (i != relay.node && CONNECTION_SLOT(relay.pool, i))
 			{
-				fds[2 + others].fd = CONNECTION(relay.pool, i)->fd;
-				fds[2 + others].events = POLLIN;
+				fds[4 + others].fd = CONNECTION(relay.pool, i)->fd;
+				fds[4 + others].events = POLLIN;
 				nodes[others++] = i;
 			}
 
-		i = poll(fds, 2 + others, more ? 0 : relay.gone || ended ? TIMEOUT_MS : -1);
+		i = poll(fds, 4 + others, more ? 0 : relay.gone || ended ? TIMEOUT_MS : drain_ms);
 		if (i < 0 && errno == EINTR)
 			continue;
-		if (i < 0 || (i == 0 && !more))
+		if (i < 0 || (i == 0 && !more && (relay.gone || ended)))
 		{
 			relay.broken = true;
 			break;
@@ -1233,8 +1542,10 @@ relay_loop(void)
 
 		/* a cached connection to another backend was closed */
 		for (i = 0; i < others; i++)
-			if (fds[2 + i].revents)
+			if (fds[4 + i].revents)
 				close_server(relay.pool, nodes[i]);
+		if (fds[2].revents || fds[3].revents)
+			read_drain_flags();
 
 		if (fds[0].fd >= 0 && fds[0].revents & (POLLRDHUP | POLLHUP | POLLERR))
 			relay.gone = true;
@@ -1290,6 +1601,7 @@ mark_disconnected(POOL_CONNECTION_POOL * pool)
 			pool->info[i].client_disconnection_time = time(NULL);
 			pool->info[i].client_key = 0;
 		}
+	gate_release();
 	pool_get_my_process_info()->reads_from = 0;
 }
 
@@ -1330,12 +1642,9 @@ static void
 take_over_client(void)
 {
 	POOL_CONNECTION *client = relay.client;
-	int			n;
 
 	memcpy(up.buf, client->hp + client->po, client->len);
-	n = track_client(up.buf, client->len);
-	up.end = relay.held_at = Max(n, 0);
-	relay.held = n < 0 ? 0 : client->len - n;
+	queue_for_server(client->len);
 	client->len = client->po = 0;
 #ifdef USE_SSL
 	if (client->ssl_active > 0)
@@ -1416,6 +1725,7 @@ relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
 	relay.client = client;
 	relay.pool = pool;
 	relay.node = -1;
+	relay.monitors = relay.exempt = strcmp(sp->user, pool_config->health_check_user) == 0;
 
 	PG_TRY();
 	{
@@ -1428,7 +1738,11 @@ relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
 		adopt_cache(pool, sp);
 		if (find_server(pool, sp, reads))
 		{
+			mark_busy();
 			send_session_start(pool, sp);
+			/* a pool does not check a connection that it has just opened */
+			relay.checked = true;
+			relay.answered_at = monotonic_ms();
 			pool_get_my_process_info()->connected = 1;
 			snprintf(title, sizeof(title), "%s %s %s idle", sp->user, sp->database, remote_ps_data);
 			set_ps_display(title, false);

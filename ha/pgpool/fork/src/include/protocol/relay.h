@@ -26,6 +26,7 @@ extern bool handle_other_pool(POOL_CONNECTION * pool, StartupPacket *sp);
 extern bool startup_packets_match(StartupPacket *one, StartupPacket *other);
 extern StartupPacket *StartupPacketCopy(StartupPacket *sp);
 extern void release_client(void);
+extern void follow_failover(void);
 extern void enable_authentication_timeout(void);
 extern void disable_authentication_timeout(void);
 

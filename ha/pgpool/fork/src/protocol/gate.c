@@ -1,0 +1,224 @@
+/*
+ * gate.c
+ *
+ * Let logins wait for the next primary, and read the pooler agent's flags.
+ *
+ * Each flag is a named pipe, which is raised while it holds data. Only the
+ * agent reads or writes it. So any number of child processes can sleep in
+ * poll() until a flag is raised, and none can miss it.
+ *
+ * In the other direction, a child holds a shared lock for as long as its
+ * session may run a transaction. The kernel releases it if the child is killed.
+ *
+ * A pgpool without the agent's files refuses logins while it has no primary.
+ */
+#include "config.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <sys/ioctl.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "pool.h"
+#include "pool_config.h"
+#include "context/pool_process_context.h"
+#include "protocol/gate.h"
+#include "protocol/relay.h"
+#include "utils/elog.h"
+#include "utils/ps_status.h"
+
+#define LOGIN_WAIT_MS	30000
+#define MIN_RETRY_MS	20
+#define MAX_RETRY_MS	1000
+
+static int	flags[GATE_FLAGS];
+static int	busy_file;
+
+int64
+monotonic_ms(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return (int64) now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+static int
+open_file(const char *name)
+{
+	char		path[POOLMAXPATHLEN + 32];
+
+	snprintf(path, sizeof(path), "%s/gate/%s", pool_config->logdir, name);
+	/* with O_RDONLY, a pipe without a writer would report POLLHUP forever */
+	return open(path, O_RDWR | O_NONBLOCK | O_CLOEXEC);
+}
+
+static void
+open_files(void)
+{
+	static bool opened = false;
+
+	if (opened)
+		return;
+	opened = true;
+	flags[GATE_OPEN] = open_file("open");
+	flags[GATE_REFUSE] = open_file("refuse");
+	flags[GATE_PAUSE] = open_file("pause");
+	flags[GATE_CLOSE] = open_file("close");
+	busy_file = open_file("busy");
+}
+
+/*
+ * Return a descriptor that is readable while the flag is raised, or -1.
+ */
+int
+gate_fd(GateFlag flag)
+{
+	open_files();
+	return flags[flag];
+}
+
+static int
+bytes_in(GateFlag flag)
+{
+	int			bytes = 0;
+
+	return gate_fd(flag) >= 0 && ioctl(gate_fd(flag), FIONREAD, &bytes) == 0 ? bytes : 0;
+}
+
+bool
+gate_is_raised(GateFlag flag)
+{
+	return bytes_in(flag) > 0;
+}
+
+/*
+ * Return whether logins may go to this backend as the primary. The agent names
+ * the primary, because pgpool itself learns of a new one a little later.
+ */
+bool
+gate_admits(int primary)
+{
+	return gate_fd(GATE_OPEN) < 0 || bytes_in(GATE_OPEN) == primary + 1;
+}
+
+static void
+lock_bytes(short type, int start, int length)
+{
+	struct flock range = {.l_type = type,.l_whence = SEEK_SET,.l_start = start,.l_len = length};
+
+	/* the agent only tests for locks, so this cannot conflict */
+	open_files();
+	if (busy_file >= 0)
+		(void) fcntl(busy_file, F_SETLK, &range);
+}
+
+void
+gate_mark_busy(int byte)
+{
+	lock_bytes(F_RDLCK, byte, 1);
+}
+
+void
+gate_mark_quiet(void)
+{
+	lock_bytes(F_UNLCK, 0, 0);
+}
+
+/*
+ * Record that this child uses a backend, so that a failover terminates it.
+ * Return false if a failover has come first.
+ *
+ * The main process changes the backend's status and then reads our mark; we
+ * set the mark and then read the status. So one of us sees the other.
+ */
+bool
+gate_claim(int node, bool as_primary)
+{
+	volatile POOL_REQUEST_INFO *shared = Req_info;
+	BACKEND_STATUS status;
+
+	if (as_primary && shared->switching)
+		return false;
+	pool_get_my_process_info()->uses_backend = true;
+	__sync_synchronize();
+	status = BACKEND_INFO(node).backend_status;
+	if ((status == CON_UP || status == CON_CONNECT_WAIT) &&
+		(!as_primary || (!shared->switching && node == shared->primary_node_id)))
+		return true;
+	pool_get_my_process_info()->uses_backend = false;
+	return false;
+}
+
+void
+gate_release(void)
+{
+	pool_get_my_process_info()->uses_backend = false;
+	gate_mark_quiet();
+}
+
+void
+gate_begin_wait(LoginWait * wait)
+{
+	wait->retrying_since = monotonic_ms();
+	wait->deadline = wait->retrying_since + LOGIN_WAIT_MS;
+}
+
+/*
+ * Sleep until a login should be tried again. Return false if it has to fail,
+ * or if the client has left.
+ *
+ * While the gate is closed, only its opening wakes a login that needs the
+ * primary. Otherwise the pauses grow with the time waited: pgpool is then about
+ * to follow the new primary, or the agent is about to notice a failed one.
+ *
+ * overtaken: only pgpool's own failover was in the way. That is worth a wait
+ * even if the agent wants logins refused.
+ */
+bool
+gate_wait(POOL_CONNECTION * client, LoginWait * wait, bool reads, bool overtaken)
+{
+	int64		now = monotonic_ms();
+	int64		pause = Min(Max((now - wait->retrying_since) / 4, MIN_RETRY_MS), MAX_RETRY_MS);
+	bool		closed = !gate_is_raised(GATE_OPEN);
+	struct pollfd fds[] = {
+		{client->fd, POLLRDHUP},
+		{closed ? gate_fd(GATE_OPEN) : -1, POLLIN},
+		{overtaken ? -1 : gate_fd(GATE_REFUSE), POLLIN},
+	};
+	char		title[256];
+
+	if (now >= wait->deadline || (!overtaken && gate_fd(GATE_OPEN) < 0))
+		return false;
+	if (closed && !reads && !overtaken)
+		pause = LOGIN_WAIT_MS;
+	snprintf(title, sizeof(title), "%s %s %s waiting for the primary", client->username, client->database, remote_ps_data);
+	set_ps_display(title, false);
+
+	(void) poll(fds, lengthof(fds), Min(pause, wait->deadline - now));
+	if (fds[1].revents)
+		wait->retrying_since = monotonic_ms();
+	return !fds[0].revents && !fds[2].revents;
+}
+
+/*
+ * Wait for the primary on behalf of a read/write-split session. If none comes,
+ * the session begins with the standbys alone. Return false if the client has left.
+ */
+bool
+gate_await_primary(POOL_CONNECTION * client)
+{
+	struct pollfd left = {client->fd, POLLRDHUP};
+	LoginWait	wait;
+	int			primary;
+
+	gate_begin_wait(&wait);
+	while ((primary = REAL_PRIMARY_NODE_ID) < 0 || !gate_admits(primary) || !gate_claim(primary, true))
+		if (!gate_wait(client, &wait, false, Req_info->switching || (primary >= 0 && gate_admits(primary))))
+			break;
+	pool_get_my_process_info()->uses_backend = true;
+	__sync_synchronize();
+	follow_failover();
+	return poll(&left, 1, 0) <= 0;
+}
