@@ -26,9 +26,9 @@ pgpool's own health check is off, because it takes a slow login for a failure. O
 The rules follow from the behaviour of pgpool 4.6.1:
 
 - It searches for the primary only during a failover (detach) or failback (attach), once a second, until it finds one or
-  search_primary_node_timeout expires (find_primary_node_repeatedly). No child process runs meanwhile, and new
-  connections queue up.
-- After the timeout it continues without a primary: reads reach the standbys, and writes fail there with SQLSTATE 25006.
+  search_primary_node_timeout expires (find_primary_node_repeatedly). It forks no child process meanwhile, so new
+  connections queue up once the idle children are taken.
+- After the timeout it continues without a primary: reads reach the standbys, and other logins wait (session_gate.py).
   It searches again only at the next attach or detach (determine_new_primary_node).
 - Detaching its primary, or attaching any backend while it has no primary, terminates all sessions. Detaching a standby
   terminates the sessions that read from it. Attaching a standby terminates none (kill_failover_children).
@@ -98,7 +98,7 @@ RESTARTING_S = 3.0
 LOST_S = 10.0
 """Rule 13: detach a failed primary that has no successor after this long, which exceeds a normal failover.
 
-The detach starts pgpool's search for a primary. During that search pgpool accepts no client, not even for reads, and it
+The detach starts pgpool's search for a primary. During that search pgpool forks no child for new clients, and it
 finds the successor up to 1 s late.
 """
 UNREACHABLE_S = 30.0

@@ -41,7 +41,7 @@ KEEPALIVE = {
 pgpool enables TCP keepalive but cannot configure its timing. Every Pod Security profile allows these sysctls.
 """
 GRACE_S = 30
-"""The termination grace period: 10 s of draining clients (ha/pgpool/agent.py), then pgpool's fast shutdown on a
+"""The termination grace period: 15 s of draining clients (ha/pgpool/agent.py), then pgpool's fast shutdown on a
 slow machine.
 """
 
