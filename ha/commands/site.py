@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
@@ -17,7 +18,7 @@ from ha.net.http import RequestError, call
 from ha.postgres.checkpoint import CHECKPOINTS_S
 from ha.postgres.wal.wal_names import parse_lsn
 from ha.site.marker import newest
-from ha.site.record import SiteRecord
+from ha.site.record import Role, SiteRecord
 from ha.site.report import newest_marker, phase, warnings
 from ha.site.repository import Repository
 from ha.site.state import REPOSITORY_ERRORS
@@ -98,7 +99,7 @@ def _why_not_writable(settings: Settings) -> str:
 
 def _copies(settings: Settings, report: Report) -> dict[str, Any]:
     """Return how far the copy is that a takeover would promote, and which voting instances have no usable copy."""
-    names = [str(node["name"]) for node in report.nodes if "lag_s" in (node.get("site") or ())]
+    names = [str(node["name"]) for node in report.nodes if _needs_copy(settings, node)]
     with ThreadPoolExecutor(len(names) or 1) as threads:
         copies = dict(zip(names, threads.map(partial(_inspect, settings), names), strict=True))
     first = copies.get(settings.member_at(0).name, {})
@@ -112,6 +113,14 @@ def _copies(settings: Settings, report: Report) -> dict[str, Any]:
         ],
         "unfit": [f"instance {name}: {copy['unfit']}" for name, copy in copies.items() if "unfit" in copy],
     }
+
+
+def _needs_copy(settings: Settings, node: Mapping[str, Any]) -> bool:
+    """Return whether a takeover waits for that instance's copy. One with a new volume may not know its role yet."""
+    status = node.get("site") or {}
+    return "lag_s" in status or (
+        status.get("role") == Role.NEW and not settings.member(node["name"]).is_reader
+    )
 
 
 def _inspect(settings: Settings, name: str) -> dict[str, Any]:
