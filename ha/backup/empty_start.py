@@ -6,7 +6,6 @@ Applications would use the empty databases, and its backups would then hide the 
 from __future__ import annotations
 
 import logging
-import threading
 import time
 from collections.abc import Callable
 
@@ -15,6 +14,7 @@ from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.succession import CURRENT, NONE, possibly_own
 from ha.base.process import CommandFailed
 from ha.base.settings import SettingsError
+from ha.postgres.cloning.clone import Abandoned
 
 __all__ = ["EmptyStart"]
 
@@ -42,12 +42,16 @@ class EmptyStart:
     """Asks the repository whether this installation has backups. `beat` keeps the liveness probe passing."""
 
     def __init__(
-        self, tool: PgBackRest, installation: str, beat: Callable[[], None], ending: threading.Event
+        self,
+        tool: PgBackRest,
+        installation: str,
+        beat: Callable[[], None],
+        unwanted: Callable[[], str | None],
     ) -> None:
         self._tool = tool
         self._installation = installation
         self._beat = beat
-        self._ending = ending
+        self._unwanted = unwanted
         self._why: str | None = None
         self._checked_at = 0.0
 
@@ -63,12 +67,15 @@ class EmptyStart:
         return self._why
 
     def _await_repository(self) -> str:
-        """Return the refusal or "". A new cluster must not depend on its backups, so the wait is limited."""
+        """Return the refusal or "". A new cluster must not depend on its backups, so the wait is limited.
+
+        Raises Abandoned.
+        """
         log.info("checking the backup repository for backups of %s", self._installation)
         deadline = time.monotonic() + PATIENCE_S
         while isinstance(found := self._read(), str):
-            if self._ending.is_set():
-                return "the pod is ending"
+            if why := self._unwanted():
+                raise Abandoned(why)
             if time.monotonic() > deadline:
                 log.warning("starting empty, although the backup repository may have backups: %s", found)
                 return ""

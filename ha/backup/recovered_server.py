@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import re
 import signal
-import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -48,11 +47,11 @@ def recovered_server(
     data: Path,
     recovery: Mapping[str, str],
     beat: Callable[[], None],
-    ending: threading.Event,
+    unwanted: Callable[[], str | None],
 ) -> Iterator[tuple[Path, Connect]]:
     """Yield the socket folder and a way to log in once the recovery has ended. Afterwards stop PostgreSQL cleanly.
 
-    Raises CommandFailed, and Abandoned if `ending` is set.
+    Raises CommandFailed, and Abandoned if `unwanted` returns a reason.
     """
     with private_server(settings, data, {**ALONE, **recovery}, beat) as server:
         logged_at = time.monotonic()
@@ -60,8 +59,8 @@ def recovered_server(
             beat()
             if ends(server.child, POLL_S):
                 raise CommandFailed(server.command, server.child.returncode, important(server.log()))
-            if ending.is_set():
-                raise Abandoned("the pod is ending")
+            if why := unwanted():
+                raise Abandoned(why)
             if time.monotonic() - logged_at > PROGRESS_EVERY_S:
                 logged_at = time.monotonic()
                 log.info("replaying WAL: %s", " ".join(server.log().splitlines()[-1:]))

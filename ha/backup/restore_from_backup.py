@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import logging
-import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
@@ -151,20 +150,20 @@ class Restoring:
         settings: Settings,
         volume: Volume,
         beat: Callable[[], None],
-        ending: threading.Event,
+        unwanted: Callable[[], str | None],
         look: Callable[[Path, Connect], None] = lambda folder, connect: None,
         installation: InstallationState | None = None,
     ) -> None:
-        """`installation` is that of the agent. A scratch pod has none."""
+        """unwanted: returns why to abandon the restore. installation: the agent's; a scratch pod has none."""
         self._installation = installation
         self._settings = settings
         self._volume = volume
         self._beat = beat
-        self._ending = ending
+        self._unwanted = unwanted
         self._look = look
         """Called with PostgreSQL's socket folder while the restored databases run, before any client can connect."""
         self.tool = PgBackRest(settings, beat=beat)
-        self._empty_start = EmptyStart(self.tool, installation_of(settings), beat, ending)
+        self._empty_start = EmptyStart(self.tool, installation_of(settings), beat, unwanted)
 
     @property
     def target(self) -> RecoveryTarget | None:
@@ -251,9 +250,7 @@ class Restoring:
         log.info("decision restore %s of %s", backup.label, stanza.lineage)
         volume.incoming.mkdir(mode=0o700)
         command = self.tool.restore(stanza.lineage, backup.label, volume.incoming)
-        run_copy(
-            command, beat=self._beat, unwanted=lambda: "the pod is ending" if self._ending.is_set() else None
-        )
+        run_copy(command, beat=self._beat, unwanted=self._unwanted)
 
     def _replay(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
         """Run a private PostgreSQL on the copy until it reaches the target, then detach the data from its source.
@@ -282,7 +279,10 @@ class Restoring:
         data = self._volume.incoming
         fetch = self.tool.fetch(stanza.lineage, data)
         recovery = recovery_options(fetch, wanted, timeline)
-        with recovered_server(self._settings, data, recovery, self._beat, self._ending) as (folder, connect):
+        with recovered_server(self._settings, data, recovery, self._beat, self._unwanted) as (
+            folder,
+            connect,
+        ):
             with closing(connect(HOME)) as session, session.cursor() as cursor:
                 cursor.execute(LINEAGES)
                 known = {lineage: owner for lineage, owner, _ in cursor.fetchall()}

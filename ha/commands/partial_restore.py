@@ -79,7 +79,7 @@ def _export(settings: Settings, request: Request) -> None:
         shown = replace(request, at=parse_point(request.at).spoken)
         export(Sessions(Loader(folder, here.port, request.role)), shown, sys.stdout.buffer)
 
-    restoring = Restoring(here, Volume(here.volume), lambda: None, threading.Event(), dump)
+    restoring = Restoring(here, Volume(here.volume), lambda: None, lambda: None, dump)
     restoring.run(RecoveryTarget(request.lineage, request.at))
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import logging
 import sys
-import threading
 import time
 from contextlib import closing
 from dataclasses import replace
@@ -99,7 +98,7 @@ def main(settings: Settings) -> int:
     here = replace(settings, me=settings.members[0].name)
     proof = RestoreTest(here)
     try:
-        Restoring(here, Volume(here.volume), lambda: None, threading.Event(), proof.check).run(
+        Restoring(here, Volume(here.volume), lambda: None, lambda: None, proof.check).run(
             RecoveryTarget(lineage, "latest")
         )
     except (Unreachable, CommandFailed, psycopg2.Error, OSError) as error:

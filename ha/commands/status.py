@@ -167,6 +167,11 @@ def _instance_problems(node: AgentStatus, primaries: Sequence[str]) -> list[str]
         return [f"instance {name} cannot open its databases: {node['damage']}"]
     if node.get("promotion_error"):
         return [f"instance {name} could not be promoted: {node['promotion_error']}"]
+    # A primary in crash recovery refuses the agent's logins, which is no fault.
+    if node.get("action_error") and (role, node.get("state")) != ("starting", "promoting"):
+        return [
+            f"instance {name} is {node.get('state')}, and its agent keeps failing: {node['action_error']}"
+        ]
     because = f": {node['note']}" if node.get("note") else ""
     if role not in ("primary", "standby"):
         return [f"instance {name} is {role}{because}"]

@@ -13,13 +13,12 @@ from ha.commands.backup import describe_archive_end
 from ha.commands.confirm import why_not_confirmed
 from ha.commands.status import WIDTH, AgentStatus, collect
 from ha.commands.switchover import LIMIT_S
-from ha.commands.unlock_advice import read_records
+from ha.commands.unlock_advice import as_recorded, read_records
 from ha.failover.unlock import decide_unlock
 from ha.net.http import RequestError, call
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Lost
 from ha.quorum.recovery import Unlock
-from ha.quorum.sizes import newest
 from ha.quorum.vote_record import quorum_of
 
 __all__ = ["render_records", "unlock"]
@@ -68,8 +67,7 @@ def unlock(
     settings.secrets.require("read_token", "peer_token")
     responses = {str(node["name"]): node for node in collect(settings).nodes}
     statuses = read_records(responses)
-    own = statuses.get(settings.me)
-    settings = settings.resized((newest(own.memory) if own else 0) or len(settings.members))
+    settings = as_recorded(settings, statuses)
     render_records(statuses, responses, Console(width=None if sys.stdout.isatty() else WIDTH))
     decided = decide_unlock(settings, quorum_of(settings), statuses, without)
     if isinstance(decided, str):

@@ -1,4 +1,4 @@
-"""For `ha status`: name the `ha unlock` command that would end a wait for a primary."""
+"""For `ha status`: name the `ha unlock` or `ha restore` command that would end a wait for a primary."""
 
 from __future__ import annotations
 
@@ -6,16 +6,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ha.base.settings import Settings
+from ha.base.settings import Member, Settings
 from ha.failover.unlock import decide_unlock
-from ha.postgres.monitoring.status import NodeStatus
-from ha.quorum.recovery import WILL_ELECT, Unlock
+from ha.postgres.monitoring.status import Answers, NodeStatus
+from ha.quorum.record import Record
+from ha.quorum.recovery import Unlock, WillElect
 from ha.quorum.sizes import newest
 from ha.quorum.vote_record import quorum_of
 
-__all__ = ["read_records", "unlock_advice"]
-
-Statuses = Mapping[str, NodeStatus | None]
+__all__ = ["as_recorded", "read_records", "unlock_advice"]
 
 
 def read_records(responses: Mapping[str, Mapping[str, Any]]) -> dict[str, NodeStatus | None]:
@@ -29,6 +28,12 @@ def read_records(responses: Mapping[str, Mapping[str, Any]]) -> dict[str, NodeSt
     return statuses
 
 
+def as_recorded(settings: Settings, statuses: Answers) -> Settings:
+    """Return the settings with the number of voting instances that this instance's vote record has."""
+    own = statuses.get(settings.me)
+    return settings.resized((newest(own.memory) if own else 0) or len(settings.members))
+
+
 def unlock_advice(settings: Settings, nodes: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     """Yield what keeps the instances from electing a primary, and the command. Yield nothing if they can elect one."""
     statuses = read_records({str(node["name"]): node for node in nodes})
@@ -36,10 +41,15 @@ def unlock_advice(settings: Settings, nodes: Sequence[Mapping[str, Any]]) -> Ite
     if any(one.leads is not None or one.streaming or one.upgrading for one in voting):
         # There is a primary, even if this pod cannot reach it, or it is down on purpose.
         return
+    if all(statuses.values()) and _has_lost_all_data(voting):
+        command = f"kubectl -n {settings.namespace} exec -it {voting[0].name} -- ha restore --at latest"
+        remedy = f"restore a backup: {command}" if settings.backup.on else "backups are off"
+        yield f"no instance has complete data, so none can become primary; {remedy}"
+        return
     fit = [one.name for one in voting if one.in_recovery and not one.why_unfit]
     if not fit:
         yield from _reasons(voting)
-    if any(WILL_ELECT in str(_decide(settings, statuses, name, [])) for name in fit):
+    if any(isinstance(_decide(settings, statuses, name, []), WillElect) for name in fit):
         return
     # An instance that is starting will vote soon, so it is never given up.
     for without in ([], [one for one in voting if one.why_unfit and one.whole]):
@@ -50,18 +60,24 @@ def unlock_advice(settings: Settings, nodes: Sequence[Mapping[str, Any]]) -> Ite
                 return
 
 
+def _has_lost_all_data(voting: Sequence[NodeStatus]) -> bool:
+    """Return whether the volumes are empty or half rewound, and a vote record keeps a new cluster from starting."""
+    if any(one.whole or one.site or one.role == "starting" for one in voting):
+        return False
+    records = {Member(one.name).ordinal: one.memory for one in voting if isinstance(one.memory, Record)}
+    # Ordinal 0 writes its record before it creates the first data.
+    return any(ordinal or record.highest for ordinal, record in records.items())
+
+
 def _reasons(statuses: Sequence[NodeStatus]) -> list[str]:
     return [
         f"instance {one.name} cannot become primary: {one.why_unfit}" for one in statuses if one.why_unfit
     ]
 
 
-def _decide(settings: Settings, statuses: Statuses, name: str, without: Sequence[NodeStatus]) -> Unlock | str:
+def _decide(settings: Settings, statuses: Answers, name: str, without: Sequence[NodeStatus]) -> Unlock | str:
     """Return what `ha unlock` would decide in that instance's pod."""
-    status = statuses[name]
-    own = replace(settings, me=name).resized(
-        (newest(status.memory) if status else 0) or len(settings.members)
-    )
+    own = as_recorded(replace(settings, me=name), statuses)
     return decide_unlock(own, quorum_of(own), statuses, [one.name for one in without])
 
 

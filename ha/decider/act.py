@@ -32,11 +32,13 @@ from ha.failover.switchover import Resize
 from ha.postgres.data_removal import NoKnownCopy
 from ha.postgres.limits.cpu_load import CALM_WITHIN_S
 from ha.postgres.monitoring.status import brief, epochs_seen, primary_of
+from ha.quorum.record import GENESIS, Record
 from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
 from ha.site.decide import SiteAction
 from ha.site.site import Site
 from ha.upgrade.link_standby import link_or_clone
+from ha.upgrade.major_upgrade import MajorUpgrade
 
 __all__ = ["FAILURES", "Executor"]
 
@@ -44,6 +46,8 @@ log = logging.getLogger("ha.node")
 FAILURES = (psycopg2.Error, RuntimeError, OSError)
 """The errors after which the next tick decides again. Any other error within a tick ends the agent."""
 DONE = Reply(True)
+ERROR_SHOWN_S, LASTING_FAILURES = 5.0, 3
+"""`ha status` shows the error of an action that has failed this recently, and this many times in a row."""
 
 
 class Executor:
@@ -61,6 +65,17 @@ class Executor:
         self.attempts: dict[object, Attempt] = {}
         self.exits = Exits()
         self.is_finished = False
+        self._error: tuple[object, str] = (None, "")
+        """The kind of the last action that has raised an error, and that error."""
+        self.upgrade = MajorUpgrade(instance)
+
+    @property
+    def lasting_error(self) -> str:
+        """The error of an action that keeps failing; otherwise empty. Any thread may read it."""
+        kind, error = self._error
+        last = self.attempts.get(kind, NEVER_TRIED)
+        is_recent = time.monotonic() - last.at < ERROR_SHOWN_S
+        return error if is_recent and last.failures >= LASTING_FAILURES else ""
 
     def execute(self, action: Action, now: Snapshot, reply: Future[Reply] | None) -> None:
         """Run the action, or start it if it is a long operation. Its result goes to `reply`."""
@@ -101,6 +116,7 @@ class Executor:
         except FAILURES as error:
             result = Reply(False, str(error).strip())
             log.error("tick failed, will retry: %s", result.why)
+            self._error = kind_of(action), " ".join(result.why.split())
         finally:
             if result is not None:
                 self._record(kind_of(action), succeeded=result.succeeded)
@@ -128,14 +144,17 @@ class Executor:
                 return Reply(False, refusal) if (refusal := self._restore(action)) else DONE
             case SiteAction() if self._site:
                 return Reply(False, refusal) if (refusal := self._site.run(action)) else DONE
-            case Upgrade(upgrade):
-                upgrade()
+            case Upgrade(waivers):
+                self.upgrade.run(waivers)
+            case do.Cancel(why):
+                instance.cancelled = why
             case do.Wait(why) if why:
                 instance.once.say(why)
             case do.Persist(record):
                 instance.voter.persist(record)
             case do.Start(how):
-                self._start(how, now)
+                self._log_start(how, now)
+                self._start(how)
             case do.Restart(why):
                 log.warning("decision restart: %s", why)
                 actions.stop(why)
@@ -158,7 +177,7 @@ class Executor:
                     instance.peers.post(now.settings.member(name), "verify", {}, TIMEOUT_S)
         return DONE
 
-    def _step(self, step: Step, now: Snapshot) -> Reply:
+    def _step(self, step: Step, now: Snapshot) -> Reply | None:
         instance, actions = self._instance, self._instance.actions
         match step:
             case Step.INITIALIZE:
@@ -210,29 +229,45 @@ class Executor:
         self.exits = Exits(failed_starts, was_recloned, is_full, at + restart_in_s(failed_starts))
         instance.actions.sampler.measure_free_space()
 
-    def _start(self, how: Bootstrap | Resume | StartStandby, now: Snapshot) -> None:
+    def _log_start(self, how: Bootstrap | Resume | StartStandby, now: Snapshot) -> None:
+        log.info(
+            "decision start %s from %s and %s", how, self._instance.volume.inspect(), brief(now.everyone)
+        )
+
+    def _start(self, how: Bootstrap | Resume | StartStandby) -> None:
         instance = self._instance
-        log.info("decision start %s from %s and %s", how, instance.volume.inspect(), brief(now.everyone))
         instance.actions.start(how)
         instance.once.last, self._started_at = "", time.monotonic()
 
-    def _initialize(self, now: Snapshot) -> Reply:
+    def _initialize(self, now: Snapshot) -> Reply | None:
         """Create the cluster's first data. `ha status` shows a failure until the next attempt."""
         instance = self._instance
         instance.failovers.restart_epochs()
         try:
-            with instance.voter.locked():
-                instance.actions.next_members = len(now.wanted.members)
-                self._start(Bootstrap(), now)
+            self._create_data(now)
         except (*FAILURES, SettingsError) as error:
-            what = (
-                "the restore"
-                if instance.actions.restoring and instance.actions.restoring.target
-                else "initdb"
-            )
+            if instance.cancelled or instance.in_place_restore.holds:
+                log.warning("stopped creating the first data: %s", error)
+                return None
+            restoring = instance.actions.restoring
+            what = "the restore" if restoring and restoring.target else "initdb"
             instance.once.say(f"{what} failed, retrying in {timeouts.RESTORE_AGAIN_S:.0f} s: {failed(error)}")
             return Reply(False)
         return DONE
+
+    def _create_data(self, now: Snapshot) -> None:
+        instance, members = self._instance, len(now.wanted.members)
+        with instance.voter.locked():
+            instance.actions.next_members = members
+            instance.voter.persist(replace(GENESIS, sizes=((members, GENESIS.leading),)))
+        self._log_start(Bootstrap(), now)
+        instance.actions.create_data()
+        with instance.voter.locked():
+            # Complete data can vote. After a vote or `ha restore`, the loop decides, as it would after a crash here.
+            record = instance.voter.record
+            has_voted = not isinstance(record, Record) or record.promise != GENESIS.leading
+            if not (has_voted or instance.in_place_restore.holds):
+                self._start(Bootstrap())
 
     def _follow(self, action: do.Follow, now: Snapshot) -> None:
         instance = self._instance
@@ -317,7 +352,7 @@ class Executor:
         result = instance.campaign.run(
             action.why, action.seen, action.handoff, action.forced, action.members, action.without
         )
-        return _reply(result)
+        return _reply(result)._replace(is_lost=action.forced is not None and result.epoch is None)
 
     def _switch_over(self, action: do.SwitchOver, now: Snapshot) -> Reply | None:
         instance, cause, resize = self._instance, action.cause, None

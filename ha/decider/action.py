@@ -16,6 +16,7 @@ from ha.site.decide import Do, SiteAction
 
 __all__ = [
     "Action",
+    "Cancel",
     "Cause",
     "Disown",
     "Elect",
@@ -76,6 +77,13 @@ class Wait:
 @dataclass(frozen=True)
 class Refuse:
     """Answer a request with an error message."""
+
+    why: str
+
+
+@dataclass(frozen=True)
+class Cancel:
+    """Have the long operation end at its next safe point."""
 
     why: str
 
@@ -180,6 +188,7 @@ Action = (
     Step
     | Wait
     | Refuse
+    | Cancel
     | Persist
     | Start
     | Restart

@@ -297,12 +297,18 @@ def blames_primary(now: Snapshot) -> bool:
     return now.observation.state is PrimaryState.NO_PROGRESS and is_able
 
 
+def lacks_voters(now: Snapshot) -> bool:
+    """Return whether so many instances report that they cannot vote that only `ha unlock` leads to a primary."""
+    unable = sum(not one.can_vote for one in now.voters.values() if one)
+    return now.quorum.members - unable < now.quorum.needed and not now.settings.failpoints.on("gate-open")
+
+
 def election_in_s(now: Snapshot) -> float:
     """Return the seconds until this standby starts an election: 0 or less for now, infinity if it starts none."""
     me, seen, failpoints = now.me, now.observation, now.settings.failpoints
     if seen.state is PrimaryState.HEALTHY or not (now.record and me.in_recovery and me.settled):
         return math.inf
-    if proposed(now.quorum, now.record) is None or is_upgrade_under_way(now.known):
+    if proposed(now.quorum, now.record) is None or is_upgrade_under_way(now.known) or lacks_voters(now):
         return math.inf
     # The failpoint gate-open bypasses the vote, so it must bypass this prediction of the vote, too.
     is_certain = seen.state in (PrimaryState.DOWN, PrimaryState.SWITCHOVER) or failpoints.on("gate-open")
@@ -350,9 +356,8 @@ def why_distrust_repmgrd(now: Snapshot) -> str | None:
         return f"this instance follows epoch {now.me.following}: {now.observation.state.value}"
     if is_upgrade_under_way(now.known):
         return "the primary is down for a major upgrade"
-    if now.observation.state is not PrimaryState.DOWN and would_lose(
-        now.quorum, now.me.following, now.voters
-    ):
+    is_certain = now.observation.state is PrimaryState.DOWN
+    if lacks_voters(now) or (not is_certain and would_lose(now.quorum, now.me.following, now.voters)):
         return "too few instances can vote, or one of them sees a healthy primary"
     if is_volume_full(now):
         return "the volume of this instance is full"
@@ -408,9 +413,10 @@ def scaling_switchover(now: Snapshot) -> object:
     return now.scaling if now.scaling.successor and not now.operation else None
 
 
-def why_superseded(now: Snapshot) -> str | None:
-    """Return why a primary that is not announced yet must stop: the others have elected a newer one meanwhile."""
-    facts = Facts(primary=True, confirming=now.quorum.sync_standbys)
+def why_superseded(now: Snapshot, *, is_alone: bool = False) -> str | None:
+    """Return why a primary must stop for a newer epoch (failover.md, rule 15). is_alone: it lacks standbys."""
+    confirming = progressing_standbys(now.me) if is_alone else now.quorum.sync_standbys
+    facts = Facts(primary=True, confirming=confirming)
     decided = next_step(now.quorum, now.me.memory, facts, now.peers(now.voters))
     return decided.why if isinstance(decided, StepDown) else None
 
@@ -421,11 +427,8 @@ def why_step_down(now: Snapshot) -> str | None:
     # A standby that has voted for a higher epoch stops acknowledging, but resumes if that candidate gives up. So
     # missing acknowledgements count only once an election would be over. A newer primary stops this one at once.
     is_alone = is_fenced and now.held_s(lacks_standbys) >= timeouts.CANDIDACY_S
-    facts = Facts(
-        primary=True, confirming=progressing_standbys(now.me) if is_alone else now.quorum.sync_standbys
-    )
-    if isinstance(decided := next_step(now.quorum, now.me.memory, facts, now.peers(now.voters)), StepDown):
-        return decided.why
+    if why := why_superseded(now, is_alone=is_alone):
+        return why
     if is_fenced and now.held_s(is_cut_off) >= timeouts.FENCE_AFTER_S:
         return "it is isolated, so the others may have elected a new primary"
     if (paused_s := now.held_s(is_postmaster_paused)) > timeouts.PAUSED_S:

@@ -14,6 +14,7 @@ from ha.corruption import repair_decision as repair
 from ha.decider import conditions as when
 from ha.decider.action import (
     Action,
+    Cancel,
     Cause,
     Disown,
     Elect,
@@ -408,6 +409,29 @@ def switch_over_for_scaling(now: Snapshot) -> Action | None:
     return SwitchOver(Cause.SCALING, now.scaling.successor, scaling=now.scaling)
 
 
+# During a long operation.
+
+
+def cancel_operation(now: Snapshot) -> Action | None:
+    """Cancel the long operation for SIGTERM and for `ha restore`."""
+    if now.is_cancelled:
+        return None
+    if now.is_terminating:
+        return Cancel("the pod is terminating")
+    return Cancel("the cluster is being restored") if now.is_held_for_restore else None
+
+
+def elect_upgraded_data(now: Snapshot) -> Action | None:
+    """Keep PostgreSQL down while its data is upgraded, and then start the election that the standbys wait for."""
+    if now.is_held_for_upgrade:
+        return Wait()
+    epoch = now.upgraded_in
+    if epoch is None or now.is_terminating or not (now.is_standby and now.me.settled):
+        return None
+    why = f"upgraded to PostgreSQL {now.me.major}"
+    return Elect(why, epochs_seen(now.known), epoch) if quorum.may_take_over(now.me.memory, epoch) else None
+
+
 def as_postgres_state(now: Snapshot) -> Action | None:
     """Apply the rules of PostgreSQL's own state: a primary is still fenced, and a stopped one restarts to vote."""
     return decide(now.postgres, now)
@@ -447,10 +471,10 @@ RULES: Mapping[State, tuple[Rule, ...]] = {
         switch_over_for_scaling,
     ),
     State.SWITCHING_OVER: (as_postgres_state,),
-    State.UPGRADING: (as_postgres_state,),
-    State.RESYNCING: (),
-    State.INITIALIZING: (),
+    State.UPGRADING: (cancel_operation, elect_upgraded_data, as_postgres_state),
+    State.RESYNCING: (cancel_operation,),
+    State.INITIALIZING: (cancel_operation,),
     State.RETIRING: (as_postgres_state,),
     State.REPLAYING: (serve_site,),
-    State.ACTIVATING: (),
+    State.ACTIVATING: (cancel_operation,),
 }

@@ -35,6 +35,7 @@ class Decider:
         self._last: object = None
         self._shrunk = LogOnce()
         self.requests = Requests(instance.wake.set)
+        self.upgrade = self._executor.upgrade
 
     @property
     def state(self) -> State:
@@ -45,6 +46,16 @@ class Decider:
     def operation(self) -> State | None:
         """The long operation that is running. Any thread may read it."""
         return self._executor.operation
+
+    @property
+    def replaces_data(self) -> bool:
+        """Whether the long operation is writing the data directory, while PostgreSQL is down."""
+        return self.state.replaces_data or self.upgrade.holds_data
+
+    @property
+    def lasting_error(self) -> str:
+        """The error of an action that keeps failing; otherwise empty."""
+        return self._executor.lasting_error
 
     @property
     def is_finished(self) -> bool:
@@ -90,12 +101,14 @@ class Decider:
     def _publish(self, now: Snapshot) -> None:
         """Pass on what follows from the snapshot, for the instance's status and for its other threads."""
         instance, actions, me = self._instance, self._instance.actions, now.me
+        if not now.operation:
+            instance.cancelled = None
         if now.is_terminating or now.evidence.is_postmaster_paused or not is_steady(me):
             instance.pace.alert()
         instance.pace.failover_until = (
             now.at - now.held_s(writes_wait) + CANDIDACY_S if writes_wait(now) else 0.0
         )
-        if now.postgres is State.STOPPED and not now.state.replaces_data:
+        if now.postgres is State.STOPPED and not (now.state.replaces_data or now.is_held_for_upgrade):
             actions.sampler.idle("stopped" if now.local_data.present else "empty", instance.once.last)
         if primary := primary_of({**now.known, me.name: me}):
             actions.next_members = primary.resizing_to or primary.started_with

@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple
 from ha.backup.restore_from_backup import RecoveryTarget
 from ha.quorum.record import NEVER, Epoch
 from ha.site.decide import SiteAction
+from ha.upgrade.major_upgrade import NO_WAIVERS, Waivers
 
 __all__ = [
     "PrimaryLost",
@@ -34,7 +35,7 @@ class SwitchoverRequest:
 
 @dataclass(frozen=True)
 class TakeOver:
-    """The primary of epoch `handoff` has stopped, for a switchover or an upgrade, and this instance is its successor.
+    """The primary of epoch `handoff` has stopped, for a switchover, and this instance is its successor.
 
     above: an epoch that the new one must exceed. members: the new number of voting instances, if it changes.
     """
@@ -60,14 +61,14 @@ class Unlock:
 
 @dataclass(frozen=True)
 class Upgrade:
-    """`ha upgrade`. The reply comes as soon as `run` has begun."""
+    """`ha upgrade`. The reply comes as soon as the upgrade has begun."""
 
-    run: Callable[[], None]
+    waivers: Waivers = NO_WAIVERS
 
 
 @dataclass(frozen=True)
 class RestoreStep:
-    """One step of `ha restore`. `stop` also cancels a rewind or clone, and only `begin` has a target."""
+    """One step of `ha restore`. `stop` cancels a rewind, clone or restore, and only `begin` has a target."""
 
     step: Literal["stop", "release", "begin"]
     target: RecoveryTarget | None = None
@@ -77,11 +78,15 @@ Request = SwitchoverRequest | TakeOver | PrimaryLost | Unlock | Upgrade | Restor
 
 
 class Reply(NamedTuple):
-    """The result of an action. epoch: the new primary's, after an election or a switchover."""
+    """The result of an action.
+
+    epoch: the new primary's, after an election or a switchover. is_lost: the election of `ha unlock` was lost.
+    """
 
     succeeded: bool
     why: str = ""
     epoch: Epoch | None = None
+    is_lost: bool = False
 
 
 class Requests:

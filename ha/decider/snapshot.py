@@ -117,6 +117,12 @@ class Snapshot:
     local_data: LocalData
     is_resync_planned: bool
     is_held_for_restore: bool
+    is_cancelled: bool
+    """The long operation has been asked to end."""
+    is_held_for_upgrade: bool
+    """The upgrade has stopped PostgreSQL, and works on its data."""
+    upgraded_in: Epoch | None
+    """While upgraded data awaits its election: the epoch in which this instance was primary."""
     is_resuming: bool
     is_silent: bool
     """PostgreSQL runs, and neither answers queries nor reports that it is recovering."""

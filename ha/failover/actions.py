@@ -212,9 +212,6 @@ class Actions:
         """Write the decision's vote record, and start PostgreSQL accordingly."""
         match decision:
             case Bootstrap():
-                members = self.next_members or len(self._settings.members)
-                self._voter.persist(replace(GENESIS, sizes=((members, GENESIS.leading),)))
-                self._create_data()
                 self._start(as_primary=True)
             case Resume(record, promoted):
                 self._voter.persist(record)
@@ -225,8 +222,11 @@ class Actions:
                 self._resuming = False
                 self._start(as_primary=False)
 
-    def _create_data(self) -> None:
-        """Create the cluster's initial data, with initdb, from a backup or from a standby site's copy."""
+    def create_data(self) -> None:
+        """Create the cluster's initial data, with initdb, from a backup or from a standby site's copy.
+
+        This can take hours, so the caller does not hold the vote lock.
+        """
         if self.use_site_copy():
             return None
         if self.restoring is not None and (target := self.restoring.target):

@@ -312,8 +312,8 @@ class VoteHandler:
                 if statuses and time.monotonic() - heard_at > FRESH_S:
                     return Silent("this instance was busy, and the candidates' statuses are stale")
                 given = self._vote(request, statuses)
-        except Busy as busy:
-            return Silent(str(busy))
+        except (Busy, OSError) as error:
+            return Silent(str(error))
         log.info(
             "vote request for epoch %s%s: %s",
             request.epoch,

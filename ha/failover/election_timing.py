@@ -163,10 +163,10 @@ def candidacy_in_s(
 def would_lose(quorum: Quorum, followed: Epoch | None, peers: Mapping[str, NodeStatus | None]) -> bool:
     """Return whether an election is futile: too few peers can vote, or one sees this or a newer primary as healthy.
 
-    It would only interrupt replication here, disturb a primary that this instance has not seen yet, or cancel the
-    election of `ha unlock`.
+    It would only interrupt replication here, disturb a primary that this instance has not seen yet, cancel the election
+    of `ha unlock`, or depose that command's primary while its standbys are still being cloned.
     """
-    heard = [peer for peer in peers.values() if peer is not None and not peer.has_lost_record]
+    heard = [peer for peer in peers.values() if peer is not None and peer.can_vote]
     assured = [peer.assured for peer in heard if peer.assured is not None]
     return len(heard) + 1 < quorum.needed or any(followed is None or epoch >= followed for epoch in assured)
 

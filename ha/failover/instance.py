@@ -64,6 +64,8 @@ class Instance:
         self.heartbeat = Heartbeat()
         self.wake, self.ending = threading.Event(), threading.Event()
         """`wake` starts the loop's next tick at once. `ending` is set after SIGTERM."""
+        self.cancelled: str | None = None
+        """Why the decider has cancelled the long operation that is running."""
         self.upgrading_until = 0.0
         """While this instance is down for a major upgrade: the monotonic time until which the others wait for it."""
         self.volume = Volume(settings.volume)
@@ -108,7 +110,7 @@ class Instance:
         self.actions.sampler.measure = self.volume.disk_space
         if settings.backup.on:
             self.actions.restoring = Restoring(
-                settings, self.volume, self.heartbeat.beat, self.ending, installation=self.installation
+                settings, self.volume, self.heartbeat.beat, self.why_cancelled, installation=self.installation
             )
         self.backups = Backups(
             settings,
@@ -135,7 +137,13 @@ class Instance:
         self.once = LogOnce()
         self.rejoin = Rejoin(settings, self.voter, self.actions, self.volume, self.once)
         self.resync = Resync(
-            settings, self.voter, self.actions, self.volume, self.peers, self._why_cancel, self.checksum_scan
+            settings,
+            self.voter,
+            self.actions,
+            self.volume,
+            self.peers,
+            self.why_cancelled,
+            self.checksum_scan,
         )
 
     def wanted(self) -> Settings:
@@ -195,11 +203,9 @@ class Instance:
             installation=self.installation.status(),
         )
 
-    def _why_cancel(self) -> str | None:
-        """Return why a rewind or clone must end, whatever the state of the cluster."""
-        if self.ending.is_set():
-            return "the pod is terminating"
-        return "the cluster is being restored" if self.in_place_restore.holds else None
+    def why_cancelled(self) -> str | None:
+        """Return why the long operation must end, or None. The operation calls this while it waits."""
+        return self.cancelled
 
     def _answers_queries(self) -> bool:
         """Return whether PostgreSQL runs and has answered the last status query."""

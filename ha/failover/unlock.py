@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from ha.base.settings import Settings
 from ha.postgres.monitoring.status import NodeStatus, as_peer
 from ha.quorum.record import Quorum
-from ha.quorum.recovery import Unlock, may_unlock
+from ha.quorum.recovery import Unlock, WillElect, may_unlock
 
 __all__ = ["decide_unlock", "with_names"]
 
@@ -34,7 +34,7 @@ def decide_unlock(
     others = [peer for peer in peers if peer.ordinal != quorum.ordinal]
     given_up = frozenset(settings.member(name).ordinal for name in without)
     decided = may_unlock(quorum, as_peer(mine, quorum.ordinal), others, given_up)
-    return decided if isinstance(decided, Unlock) else with_names(settings, decided)
+    return decided if isinstance(decided, Unlock | WillElect) else with_names(settings, decided)
 
 
 def with_names(settings: Settings, message: str) -> str:

@@ -12,6 +12,7 @@ from ha.base.process import Reaper, on_termination
 from ha.base.settings import MAX_VOTERS, Settings
 from ha.base.timeouts import SCALE_DOWN_S, TICK_S
 from ha.decider.loop import Decider
+from ha.decider.state import State
 from ha.failover.fencing import Fencing
 from ha.failover.instance import Instance
 from ha.failover.resizing import is_needed
@@ -140,12 +141,14 @@ class Agent:
     def _run_once(self) -> None:
         instance = self._instance
         instance.wake.clear()
-        # A clone or a restore sends its own heartbeats, so that the liveness probe notices if it hangs. It also reads
-        # its programs' exit codes too rarely for the reaper, which would take them for orphans.
-        if not self._decider.state.replaces_data:
+        # A clone, restore or upgrade sends its own heartbeats, so that the liveness probe notices if it hangs. It also
+        # reads its programs' exit codes too rarely for the reaper, which would take them for orphans.
+        if not self._decider.replaces_data:
             instance.heartbeat.beat()
             self._reaper.scan(instance.server.pids | self._tasks.maintenance.pids | self._tasks.watchdog.pids)
-        instance.installation.follow_peers()
+        # A restore writes the installation's ID into the data, so the ID must not change meanwhile.
+        if self._decider.operation is not State.INITIALIZING:
+            instance.installation.follow_peers()
         instance.wake.wait(self._decider.tick())
 
     def _shut_down(self) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import fields
 from itertools import chain
 from typing import Any
 
@@ -36,12 +35,14 @@ from ha.postgres.version import wanted_major
 from ha.quorum.record import NEVER, Epoch, Record
 from ha.quorum.vote import answer_to_json, request_from_json
 from ha.site.report import families as site_families
-from ha.upgrade.major_upgrade import MajorUpgrade, Request
+from ha.upgrade.major_upgrade import Waivers
 
 __all__ = ["families", "readiness", "routes", "state_family"]
 
 FOLLOW_S = 12.0
 """How long POST /follow waits for the loop to follow the new primary; below repmgrd's standby_follow_timeout (15 s)."""
+UNLOCK_S = 15.0
+"""For how long a lost election of `ha unlock` is repeated."""
 POLL_S = 0.2
 
 
@@ -96,9 +97,6 @@ class Endpoints:
     ) -> None:
         self._blocks = blocks
         self._instance, self._decider, self._ask = instance, decider, decider.requests.ask
-        self._upgrade = MajorUpgrade(
-            instance, lambda why, epoch: self._ask(TakeOver(why, epoch), PEER_REQUEST_S)
-        )
         self._registry = registry(
             lambda: chain(
                 families(
@@ -155,6 +153,7 @@ class Endpoints:
                 *self._instance.set_aside.warnings,
             ),
             **({"blocks": [vars(one) for one in blocks]} if (blocks := self._blocks()) else {}),
+            **({"action_error": error} if (error := self._decider.lasting_error) else {}),
             **({"awaits_deletion": True} if self._instance.resync.awaits_deletion else {}),
             **({"backup": backup} if (backup := self._instance.backups.status) else {}),
         }
@@ -255,13 +254,21 @@ class Endpoints:
         """Handle `ha upgrade` on the primary: start its check, or the upgrade itself."""
         if not isinstance(body, dict):
             return Answer(400, "the body must be an object")
-        request = Request(**{f.name: body.get(f.name) is True for f in fields(Request)})
-        why = self._upgrade.start(request, lambda run: self._ask(Upgrade(run), PEER_REQUEST_S).why)
+        upgrade = self._decider.upgrade
+        waivers = Waivers(*(body.get(name) is True for name in Waivers._fields))
+        if not upgrade.reserve():
+            return Answer(409, "a check or an upgrade is running already")
+        is_confirmed = body.get("is_confirmed") is True
+        why = (
+            self._ask(Upgrade(waivers), PEER_REQUEST_S).why if is_confirmed else upgrade.start_check(waivers)
+        )
+        if why:
+            upgrade.finish({"state": "failed", "error": why})
         return Answer(409, why) if why else Answer(202, "started")
 
     def upgrade_progress(self, _: Any) -> Answer:
         """Return the progress of the last check or upgrade that this agent has started."""
-        return Answer(200, self._upgrade.progress)
+        return Answer(200, self._decider.upgrade.progress)
 
     def unlock(self, body: Any) -> Answer:
         """Handle `ha unlock`: become primary without a quorum."""
@@ -269,7 +276,11 @@ class Endpoints:
         if not isinstance(voters, list):
             return Answer(400, "voters must be the ordinals of the instances that can vote")
         without = tuple(str(name) for name in body.get("without", ()))
-        return _answer(self._ask(Unlock(tuple(voters), without), COMMAND_S))
+        request, deadline = Unlock(tuple(voters), without), time.monotonic() + UNLOCK_S
+        # Another standby's futile election can cancel this one. The decider checks the voters again each time.
+        while (reply := self._ask(request, COMMAND_S)).is_lost and time.monotonic() < deadline:
+            time.sleep(POLL_S)
+        return _answer(reply)
 
     def backup(self, body: Any) -> Answer:
         """Handle `ha backup`: start a backup now."""

@@ -233,11 +233,15 @@ class Upstream:
         self._detached, self._shutdown = False, None
         self.backlog.forget()
         self._voter.following = epoch
-        self._set(primary, epoch)
-        # `publish` reloads if the epoch has changed. Avoid a second reload for the upstream, because each reload makes
-        # every backend reread its configuration.
-        if not self._admission.publish(epoch):
-            self._server.reload()
+        try:
+            self._set(primary, epoch)
+            # `publish` reloads if the epoch has changed. A second reload would make every backend reread its settings.
+            if not self._admission.publish(epoch):
+                self._server.reload()
+        except OSError:
+            # The next tick then tries again. Otherwise this standby would wait for WAL until it is recloned.
+            self._voter.following = None
+            raise
         self._changed()
         self._sampler.move(primary.name)
 

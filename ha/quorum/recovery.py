@@ -22,9 +22,11 @@ from ha.quorum.sizes import (
 )
 from ha.quorum.vote import Act, Bound, Peer
 
-__all__ = ["WILL_ELECT", "Unlock", "all_back", "may_unlock", "rebuilt_record", "restart", "without_promises"]
+__all__ = ["Unlock", "WillElect", "all_back", "may_unlock", "rebuilt_record", "restart", "without_promises"]
 
-WILL_ELECT = "they will elect a primary by themselves, without data loss; see `ha status`"
+
+class WillElect(str):
+    """A refusal of `ha unlock` that needs no action, because the instances can elect a primary by themselves."""
 
 
 def restart(record: Memory) -> Bound | Lost:
@@ -184,8 +186,11 @@ def _why_wait(quorum: Quorum, numbers: Sequence[int], heard: Sequence[Peer]) -> 
     """Return a reason to wait, if the reachable instances may still elect a primary without data loss."""
     voters = {peer.ordinal for peer in heard if peer.replayed or peer.receiving}
     if is_majority(quorum, numbers, voters):
-        return _why_no_winner(quorum, numbers, [peer for peer in heard if peer.ordinal in voters]) or (
-            f"{len(voters)} of {quorum.members} instances can vote and {quorum.needed} are needed: {WILL_ELECT}"
+        return _why_no_winner(
+            quorum, numbers, [peer for peer in heard if peer.ordinal in voters]
+        ) or WillElect(
+            f"{len(voters)} of {quorum.members} instances can vote and {quorum.needed} are needed: "
+            "they will elect a primary by themselves, without data loss; see `ha status`"
         )
     if unknown := sorted({peer.ordinal for peer in heard} - voters):
         return (

@@ -40,10 +40,8 @@ def promote(site: SiteState) -> None:
     prepare_start(instance.settings, data, "recovery.signal")
     # The archive is not read, because the former site may still add WAL or a timeline of its own to it.
     recovery = {"restore_command": "false", "recovery_target_timeline": target_timeline(_wal_files(site))}
-    with recovered_server(instance.settings, data, recovery, instance.heartbeat.beat, instance.ending) as (
-        _,
-        connect,
-    ):
+    beat = instance.heartbeat.beat
+    with recovered_server(instance.settings, data, recovery, beat, instance.why_cancelled) as (_, connect):
         _require_all_writes(site, marker)
         is_continued = marker.kind is Kind.SWITCH
         lineage = marker.lineage if is_continued else mint(datetime.now(UTC), [marker.lineage])
@@ -111,8 +109,9 @@ def use_as_first_data(site: SiteState) -> bool:
     if site.is_inert:
         return False
     if volume.site_copy.exists() and record.seals[:1] == (record.seal,):
-        assert isinstance(instance.voter.record, Record)
-        instance.voter.persist(replace(instance.voter.record, lineage=record.lineage))
+        with instance.voter.locked():
+            assert isinstance(instance.voter.record, Record)
+            instance.voter.persist(replace(instance.voter.record, lineage=record.lineage))
         volume.site_copy.rename(volume.pgdata)
         sync_folder(volume.root)
         site.step("the copy becomes the primary")

@@ -121,6 +121,8 @@ class Noted(Actions):
     def start(self, decision: Bootstrap | Resume | StartStandby) -> None:
         self.done.append(type(decision).__name__)
 
+    def create_data(self) -> None: ...
+
     def stop(self, note: str, *, immediate: bool = False) -> None:
         self.done.append(f"{'stop at once' if immediate else 'stop'}: {note}")
         self._server.stop()

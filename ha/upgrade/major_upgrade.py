@@ -10,10 +10,11 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import psycopg2
 
@@ -40,7 +41,7 @@ from ha.upgrade.trial_load import trial_load
 from ha.upgrade.untrusted_code import untrusted_code
 from ha.upgrade.work_folder import WorkFolder
 
-__all__ = ["MajorUpgrade", "Request"]
+__all__ = ["NO_WAIVERS", "MajorUpgrade", "Waivers"]
 
 log = logging.getLogger("ha.upgrade")
 POLL_S = 0.02
@@ -53,13 +54,14 @@ MAKE_WAY_S = 60.0
 FAILURES = (RuntimeError, psycopg2.Error, OSError, SettingsError)
 
 
-@dataclass(frozen=True)
-class Request:
-    """What the operator asks for. Without `is_confirmed`, only the checks run."""
+class Waivers(NamedTuple):
+    """The checks that the operator skips."""
 
-    is_confirmed: bool = False
     no_way_back: bool = False
     trust_functions: bool = False
+
+
+NO_WAIVERS = Waivers()
 
 
 @dataclass(frozen=True)
@@ -73,13 +75,10 @@ class Prepared:
 
 
 class MajorUpgrade:
-    """Runs one check or upgrade at a time in a separate thread, so that it survives the command that requested it.
+    """Runs one check or upgrade at a time in a separate thread, so that it survives the command that requested it."""
 
-    elect: has the decider run an election, given the reason and the epoch in which this instance was primary.
-    """
-
-    def __init__(self, instance: Instance, elect: Callable[[str, Epoch], object]) -> None:
-        self._instance, self._elect = instance, elect
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
         self._work = WorkFolder(instance.volume, instance.heartbeat.beat)
         self._running = threading.Lock()
         self._epoch, self._deadline = NEVER, 0.0
@@ -88,35 +87,46 @@ class MajorUpgrade:
         """The epoch in which the last check passed, and the seconds that it expects clients to wait."""
         self.progress: dict[str, Any] = {}
         """For `ha upgrade`: the `state` (running, passed or failed), the `steps` so far, and the results."""
+        self.holds_data = False
+        """Whether PostgreSQL must stay down. It changes only under the vote lock."""
+        self.upgraded_in: Epoch | None = None
+        """While the upgraded data awaits its election: the epoch in which this instance was primary."""
 
-    def start(self, request: Request, launch: Callable[[Callable[[], None]], str | None]) -> str | None:
-        """Start the check or the upgrade. Return why that is not possible, or None.
+    def reserve(self) -> bool:
+        """Return whether a check or an upgrade may begin. If so, no other may until `finish`."""
+        if is_free := self._running.acquire(blocking=False):
+            self.progress = {"state": "running", "steps": []}
+        return is_free
 
-        launch: has the decider run the upgrade as its long operation, or returns its refusal. A check changes nothing,
-        and must not delay a switchover, so it runs outside the decider.
-        """
-        if not self._running.acquire(blocking=False):
-            return "a check or an upgrade is running already"
-        self.progress, run = {"state": "running", "steps": []}, partial(self._run, request)
-        if not request.is_confirmed:
-            threading.Thread(target=run, name="upgrade", daemon=True).start()
-        elif why := launch(run):
-            self.progress = self.progress | {"state": "failed", "error": why}
-            self._running.release()
-            return why
+    def finish(self, result: dict[str, Any]) -> None:
+        """Publish the result of the check or the upgrade."""
+        self.progress = self.progress | result
+        self._running.release()
+
+    def start_check(self, waivers: Waivers) -> str | None:
+        """Start the check, or return why that failed. It must not delay a switchover, so it is no long operation."""
+        try:
+            threading.Thread(
+                target=self._run, args=(self._check, waivers), name="upgrade", daemon=True
+            ).start()
+        except RuntimeError as error:
+            return str(error)
         return None
 
-    def _run(self, request: Request) -> None:
+    def run(self, waivers: Waivers) -> None:
+        """Run the upgrade. Only the decider's long operation calls this."""
+        self._run(self._upgrade, waivers)
+
+    def _run(self, work: Callable[[Waivers], dict[str, Any]], waivers: Waivers) -> None:
         result: dict[str, Any] = {"state": "failed", "error": "the agent failed unexpectedly; see its log"}
         try:
-            result = {"state": "passed", **(self._upgrade if request.is_confirmed else self._check)(request)}
+            result = {"state": "passed", **work(waivers)}
         except FAILURES as error:
             log.error("the upgrade has stopped: %s", error)
             result["error"] = str(error).strip()
         finally:
             self._remove_work_folder()
-            self.progress = self.progress | result
-            self._running.release()
+            self.finish(result)
 
     def _remove_work_folder(self) -> None:
         # If PGDATA is missing, the folder has the only data, and the next start of the agent recovers it.
@@ -133,10 +143,10 @@ class MajorUpgrade:
             self._instance.actions.sampler.idle("stopped", f"upgrade to PostgreSQL {self._new}: {name}")
             self._instance.settings.failpoints.hold("hold-in-upgrade", self._work.beat)
 
-    def _check(self, request: Request) -> dict[str, Any]:
+    def _check(self, waivers: Waivers) -> dict[str, Any]:
         """Run all checks, and a trial load of the schema, while the primary serves."""
         self._checked = None
-        prepared = self._prepare(request)
+        prepared = self._prepare(waivers)
         self._step(f"loading the schema into a scratch PostgreSQL {self._new}")
         settings, counts = self._instance.settings, prepared.counts
         trial = trial_load(settings, self._work, self._new, counts.large_objects, self._why_stop_writing)
@@ -151,7 +161,7 @@ class MajorUpgrade:
             "notes": prepared.tasks,
         }
 
-    def _prepare(self, request: Request) -> Prepared:
+    def _prepare(self, waivers: Waivers) -> Prepared:
         """Run the quick checks, and create the new version's empty data. Raises UpgradeRefused."""
         instance, me = self._instance, self._instance.status()
         self._step("checking the instances, backups and databases")
@@ -162,9 +172,9 @@ class MajorUpgrade:
         counts = estimates.count_objects(instance.server)
         self._require(
             *self._instance_problems(counts),
-            *(() if request.no_way_back else checks.backup_problems(instance.backups.status)),
+            *(() if waivers.no_way_back else checks.backup_problems(instance.backups.status)),
             *checks.database_problems(instance.server),
-            *(() if request.trust_functions else untrusted_code(instance.server)),
+            *(() if waivers.trust_functions else untrusted_code(instance.server)),
         )
         self._step("running pg_upgrade --check")
         pg_upgrade = PgUpgrade(instance.settings, self._work, self._old, self._new, self._why_stop_writing)
@@ -189,8 +199,9 @@ class MajorUpgrade:
     def _why_stop(self) -> str | None:
         """Return why the check or the upgrade must be abandoned now, or None."""
         instance = self._instance
-        if instance.ending.is_set():
-            return "the pod is terminating"
+        # A check is no long operation, so the decider does not cancel it.
+        if why := instance.why_cancelled() or (instance.ending.is_set() and "the pod is terminating"):
+            return why
         if newer := newer_primary(instance.peers.voter_statuses().values(), self._epoch):
             return newer.why
         return "it has reached its time limit" if time.monotonic() > self._deadline else None
@@ -205,13 +216,13 @@ class MajorUpgrade:
                 raise Abandoned(why)
             time.sleep(POLL_S)
 
-    def _upgrade(self, request: Request) -> dict[str, Any]:
+    def _upgrade(self, waivers: Waivers) -> dict[str, Any]:
         """Upgrade this instance, have it elected, and wait until the new version acknowledges writes."""
         instance, checked = self._instance, self._checked
         if checked is None or checked[0] != instance.voter.leads:
             raise UpgradeRefused("the primary has changed since the check: run the command again")
         self._checked = None
-        prepared = self._prepare(request)
+        prepared = self._prepare(waivers)
         self._step("writing a checkpoint")
         self._work.sync()
         limit_s, icu_version = (
@@ -223,12 +234,13 @@ class MajorUpgrade:
             self._require(*self._instance_problems(prepared.counts))
             archive = instance.backups.archiving.position
             self._step("pausing PgBouncer")
-            with instance.switchover.pools.paused(for_s=limit_s), instance.voter.locked():
+            with instance.switchover.pools.paused(for_s=limit_s), self._holding_data():
                 began = time.monotonic()
                 origin = self._replace_data(prepared.pg_upgrade, began + limit_s)
+            self.upgraded_in = self._epoch
             self._await(self._is_elected)
         finally:
-            instance.upgrading_until = 0.0
+            instance.upgrading_until, self.upgraded_in = 0.0, None
             instance.wake.set()
         self._await_acknowledgement()
         waited_s = time.monotonic() - began
@@ -238,6 +250,15 @@ class MajorUpgrade:
         for note in notes:
             log.warning("to do after the upgrade: %s", note)
         return {"waited_s": waited_s, "old_lineage": archive.lineage if archive else "", "notes": notes}
+
+    @contextmanager
+    def _holding_data(self) -> Iterator[None]:
+        """Let the decider start PostgreSQL again after the block, however that ends."""
+        try:
+            yield
+        finally:
+            with self._instance.voter.locked():
+                self.holds_data = False
 
     def _await_acknowledgement(self) -> None:
         """Wait for enough upgraded standbys. At the time limit, make way for a primary of the old version."""
@@ -254,8 +275,10 @@ class MajorUpgrade:
     def _make_way(self) -> None:
         """Stay down until the standbys have elected a primary. This instance has the most WAL, and would win again."""
         self._deadline = time.monotonic() + MAKE_WAY_S
-        with self._instance.voter.locked():
-            self._instance.actions.stop("no standby was upgraded in time", immediate=True)
+        with self._holding_data():
+            with self._instance.voter.locked():
+                self.holds_data = True
+                self._instance.actions.stop("no standby was upgraded in time", immediate=True)
             while not self._why_stop():
                 self._work.beat()
                 time.sleep(POLL_S)
@@ -273,16 +296,19 @@ class MajorUpgrade:
         return [*notes, *_attempt(tasks, "check the versions of extensions and ICU collations yourself")]
 
     def _replace_data(self, pg_upgrade: PgUpgrade, deadline: float) -> Origin:
-        """Stop PostgreSQL, upgrade its data, and start it as a standby. The caller holds the vote lock.
+        """Stop PostgreSQL, upgrade its data, and start it as a standby.
 
+        A vote meanwhile binds this instance, but reports no position before PostgreSQL runs (failover.md, rule 4).
         After a failure the data has the old version again, and the standbys elect a primary as soon as they notice.
         """
         instance, work = self._instance, self._work
-        if instance.voter.leads != self._epoch:
-            raise UpgradeRefused("this instance is no longer primary")
-        log.info("decision upgrade from PostgreSQL %d to %d", self._old, self._new)
-        instance.upgrading_until = self._deadline = deadline
-        instance.actions.stop(f"upgrade to PostgreSQL {self._new}")
+        with instance.voter.locked():
+            if instance.voter.leads != self._epoch:
+                raise UpgradeRefused("this instance is no longer primary")
+            log.info("decision upgrade from PostgreSQL %d to %d", self._old, self._new)
+            instance.upgrading_until = self._deadline = deadline
+            self.holds_data = True
+            instance.actions.stop(f"upgrade to PostgreSQL {self._new}")
         try:
             self._step("waiting for the standbys to replay the shutdown checkpoint")
             origin = self._await_standbys()
@@ -294,15 +320,18 @@ class MajorUpgrade:
             work.sync()
             if why := self._why_stop():
                 raise Abandoned(why)
-            record = self._give_up_epoch()
-            work.swap(between=lambda: self._step("replacing the data directory"))
+            with instance.voter.locked():
+                self._give_up_epoch()
+                work.swap(between=lambda: self._step("replacing the data directory"))
         except BaseException:
             # The servers that pg_upgrade starts outlive it.
             instance.server.kill_and_wait()
             work.recover()
             raise
         self._step(f"starting PostgreSQL {major_of(work.pgdata)}")
-        instance.actions.start(StartStandby(record))
+        with instance.voter.locked():
+            assert isinstance(instance.voter.record, Record)
+            instance.actions.start(StartStandby(instance.voter.record))
         return origin
 
     def _await_standbys(self) -> Origin:
@@ -322,7 +351,7 @@ class MajorUpgrade:
             self._work.beat()
             time.sleep(POLL_S)
 
-    def _give_up_epoch(self) -> Record:
+    def _give_up_epoch(self) -> None:
         """Record a lost election, so that after a crash the new data cannot resume as primary (failover.md, rule 13).
 
         In the old epoch, standbys would take the new version's WAL for a continuation of their own.
@@ -331,16 +360,15 @@ class MajorUpgrade:
         bound = start_election(voter.quorum, voter.record, Facts())
         if not isinstance(bound, Bound):
             raise UpgradeRefused(bound.why)
-        voter.persist(record := close(bound.record))
-        return record
+        voter.persist(close(bound.record))
 
     def _is_elected(self) -> bool:
-        """Return whether this instance is primary again. If not, start an election as soon as PostgreSQL is ready."""
+        """Return whether this instance is primary again. If not, wake the decider once it can be a candidate."""
         instance = self._instance
         if not instance.server.running:
             raise UpgradeRefused(f"PostgreSQL {self._new} has exited; see the log of {instance.settings.me}")
         if instance.voter.leads is None and instance.actions.standby and instance.actions.facts().replayed:
-            self._elect(f"upgraded to PostgreSQL {self._new}", self._epoch)
+            instance.wake.set()
         return instance.voter.leads is not None
 
 

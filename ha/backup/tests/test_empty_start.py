@@ -11,6 +11,7 @@ from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable
 from ha.backup.succession import History
 from ha.base.settings import SettingsError
 from ha.base.tests.test_settings import backup_settings
+from ha.postgres.cloning.clone import Abandoned
 
 LINEAGE, SUCCESSOR = "20261218-210405-3f9c", "20261220-000000-0018"
 OWN = Stanza(LINEAGE, (Backup("F", True, 1),), installation="kube-flask/postgres")
@@ -24,7 +25,7 @@ def restoring(world, monkeypatch):
     def build(*answers, lineage=""):
         instance, left = world.instance, list(answers)
         settings = replace(instance.settings, backup=backup_settings("volume", lineage=lineage))
-        made = Restoring(settings, instance.volume, lambda: None, instance.ending)
+        made = Restoring(settings, instance.volume, lambda: None, instance.why_cancelled)
 
         def stanzas(**_):
             if isinstance(answer := left.pop(0) if len(left) > 1 else left[0], Exception):
@@ -80,8 +81,9 @@ def test_an_unreachable_repository_delays_the_first_start_only_once(world, resto
 
 
 def test_a_terminating_pod_does_not_start_empty(world, restoring):
-    world.instance.ending.set()
-    assert restoring(AWAY).target is not None
+    world.instance.cancelled = "the pod is terminating"
+    with pytest.raises(Abandoned):
+        assert restoring(AWAY).target
 
 
 def test_the_operators_choice_counts(world, restoring):

@@ -96,7 +96,7 @@ def test_an_unusable_backup_falls_back_to_the_previous_one(
     world: World, monkeypatch: pytest.MonkeyPatch, at: str, said: str, tried: list[str]
 ) -> None:
     instance, seen = world.instance, []
-    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
+    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.why_cancelled)
     restoring.tool = Archive(instance.settings)
 
     def replay(*_: object) -> None:
@@ -128,7 +128,7 @@ def test_a_replay_adopts_limits_that_the_source_raised_after_the_backup(
 ) -> None:
     """With the backup's lower limit, every replay would fail: "maximum number of prepared transactions reached"."""
     instance, floors, given = world.instance, iter(limits), list[int]()
-    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
+    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.why_cancelled)
     instance.volume.incoming.mkdir()
     last = [0]
 
@@ -153,6 +153,6 @@ def test_a_replay_adopts_limits_that_the_source_raised_after_the_backup(
 
 def test_an_invalid_target_is_reported_and_nothing_is_copied(world: World) -> None:
     instance = world.instance
-    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
+    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.why_cancelled)
     with pytest.raises(Unreachable, match="is not a valid time"):
         restoring.run(RecoveryTarget("20261218-210405-3f9c", "2026-12-32 10:00"))

@@ -23,7 +23,7 @@ def in_place_restore(world: World) -> InPlaceRestore:
 
 def restoring(world: World) -> Restoring:
     instance = world.instance
-    return Restoring(instance.settings, instance.volume, lambda: None, instance.ending)
+    return Restoring(instance.settings, instance.volume, lambda: None, instance.why_cancelled)
 
 
 def test_nothing_is_moved_before_all_have_stopped(world: World, in_place_restore: InPlaceRestore) -> None:

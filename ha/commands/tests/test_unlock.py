@@ -188,3 +188,28 @@ def test_the_status_names_the_command_only_if_no_election_can_succeed(other, com
     ]
     advice = list(unlock_advice(SETTINGS, nodes))
     assert advice[-1].endswith(command) if command else not advice
+
+
+EMPTY = NodeStatus("", "empty", whole=False, memory=Lost("none", blank=True))
+REWINDING = replace(EMPTY, role="stopped", memory=MINE.memory)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_advised"),
+    [
+        pytest.param(REWINDING, EMPTY, True, id="the last data is half rewound"),
+        pytest.param(EMPTY, replace(EMPTY, memory=Record(Epoch(0))), True, id="a clone has lost its source"),
+        pytest.param(EMPTY, EMPTY, False, id="a new cluster"),
+        pytest.param(replace(EMPTY, memory=Record(Epoch(0))), EMPTY, False, id="initdb is retried"),
+        pytest.param(replace(REWINDING, role="starting"), EMPTY, False, id="a clone is being verified"),
+        pytest.param(REWINDING, replace(REWINDING, whole=True), False, id="complete data is down"),
+        pytest.param(REWINDING, None, False, id="an instance does not answer"),
+    ],
+)
+def test_the_status_names_a_restore_only_if_no_data_is_left(first, second, is_advised) -> None:
+    nodes = [
+        {**(one.to_json() if one else GONE), "name": f"postgres-{ordinal}"}
+        for ordinal, one in enumerate((first, second, EMPTY))
+    ]
+    settings = replace(SETTINGS, backup=replace(SETTINGS.backup, kind="volume"))
+    assert any("ha restore" in line for line in unlock_advice(settings, nodes)) is is_advised

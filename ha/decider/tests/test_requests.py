@@ -43,7 +43,7 @@ def ask(world):
         (PrimaryLost(), replace(LEADER, confirming=0), "makes no replication progress"),
         (PrimaryLost(), replace(DOWN, upgrading=True), "down for a major upgrade"),
         (SwitchoverRequest(None), LEADER, "this instance is not primary"),
-        (Upgrade(print), LEADER, "this instance is not primary"),
+        (Upgrade(), LEADER, "this instance is not primary"),
     ],
 )
 def test_a_standby_answers(world, ask, request_, primary, why):
@@ -99,11 +99,12 @@ def test_one_long_operation_runs_at_a_time(world, ask):
     world.observe(NodeStatus("postgres-1", "primary"))
     world.instance.switchover.run = lambda to, **_: ElectionResult(Epoch(6), f"{to} is primary")
     first = ask(SwitchoverRequest("postgres-0"))
-    for second in (SwitchoverRequest("postgres-2"), Upgrade(print)):
+    for second in (SwitchoverRequest("postgres-2"), Upgrade()):
         assert "busy (switching-over)" in ask(second).result().why
     world.finish_operation()
     assert first.result() == Reply(True, "postgres-0 is primary", 6)
-    assert ask(Upgrade(lambda: None)).result().succeeded
+    assert world.decider.upgrade.reserve()
+    assert ask(Upgrade()).result().succeeded
     assert world.decider.state is State.UPGRADING
     for step in ("stop", "begin"):
         assert "upgrading" in ask(RestoreStep(step)).result().why
@@ -115,6 +116,6 @@ def test_an_operation_whose_thread_cannot_start_is_refused_and_frees_the_slot(wo
     world.instance.voter.leads, world.instance.voter.following = FOUR, None
     thread = Mock(start=Mock(side_effect=RuntimeError("can't start new thread")))
     monkeypatch.setattr("ha.decider.act.threading.Thread", lambda **_: thread)
-    for request in (SwitchoverRequest(None), Upgrade(print)):
+    for request in (SwitchoverRequest(None), Upgrade()):
         assert ask(request).result() == Reply(False, "can't start new thread")
         assert world.decider.state is State.PRIMARY

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -150,6 +151,45 @@ def test_initdb_is_a_long_operation_that_drops_the_earlier_failovers(world, blan
     assert world.decider.state is State.INITIALIZING
     world.finish_operation()
     assert (world.actions.done, failovers.known) == (["Bootstrap"], ())
+
+
+@pytest.mark.parametrize("event", ["vote", "restore"])
+def test_new_data_does_not_start_as_primary_after_a_vote_or_a_restore(world, blank, event):
+    def create_data():
+        if event == "vote":
+            world.remember(replace(world.instance.voter.record, promise=Epoch(16)))
+        else:
+            world.instance.in_place_restore.stop()
+
+    world.actions.create_data = create_data
+    world.tick()
+    world.finish_operation()
+    assert "Bootstrap" not in world.actions.done
+
+
+@pytest.mark.parametrize(
+    ("event", "why"), [("SIGTERM", "terminating"), ("restore", "being restored"), ("", None)]
+)
+def test_the_decider_cancels_a_restore_for_sigterm_and_for_another_restore(world, blank, event, why):
+    world.tick()
+    if event == "SIGTERM":
+        world.instance.ending.set()
+    elif event == "restore":
+        world.instance.in_place_restore.stop()
+    world.tick()
+    assert why in world.instance.why_cancelled() if why else world.instance.why_cancelled() is None
+    world.finish_operation()
+    world.decider.tick()
+    assert world.instance.why_cancelled() is None
+
+
+def test_only_an_action_that_keeps_failing_is_reported(failing):
+    world, errors = failing.world, []
+    world.actions.start = Mock(side_effect=[OSError("Read-only file system")] * 3 + [None])
+    for _ in range(4):
+        world.decider.tick()
+        errors.append(world.decider.lasting_error)
+    assert errors == ["", "", "Read-only file system", ""]
 
 
 def test_a_failed_initdb_is_shown_and_retried_after_a_delay(world, blank, monkeypatch):

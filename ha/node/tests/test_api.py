@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from unittest.mock import Mock
 
 import pytest
 import requests
@@ -12,6 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ha.backup.installation import Installation, Standing
 from ha.backup.installation_report import identity_family
+from ha.decider.requests import Reply
 from ha.net.http import PREFIX, Route, metrics_text, registry, serve
 from ha.node import api
 from ha.node.api import families as node_families
@@ -93,3 +95,16 @@ def test_disk_space_is_exported_only_if_it_is_known(free: int | None, expected: 
     found = {s.name: s.value for family in node_families(me, {}, None) for s in family.samples}
     assert found.get("kube_flask_volume_free_bytes") == expected
     assert found.get("kube_flask_volume_size_bytes") == (None if expected is None else 10)
+
+
+@pytest.mark.parametrize(
+    ("replies", "status"),
+    [
+        pytest.param([Reply(False, is_lost=True), Reply(True)], 200, id="a lost election is repeated"),
+        pytest.param([Reply(False, "the voters have changed"), Reply(True)], 409, id="a refusal is not"),
+        pytest.param([Reply(False, is_lost=True)] * 100, 409, id="the attempts end"),
+    ],
+)
+def test_unlock_repeats_only_a_lost_election(world: World, replies: list[Reply], status: int) -> None:
+    world.decider.requests.ask = Mock(side_effect=replies)
+    assert api.Endpoints(world.instance, world.decider).unlock({"voters": [1]}).status == status

@@ -176,6 +176,11 @@ class NodeStatus:
         return isinstance(self.memory, Lost) and self.memory != UNREAD
 
     @property
+    def can_vote(self) -> bool:
+        """Whether this instance has complete data and a vote record, as far as its agent knows."""
+        return self.whole and not self.has_lost_record
+
+    @property
     def lacks_initial_data(self) -> bool:
         """Whether this standby has yet to reach the WAL of the first primary."""
         return isinstance(self.memory, Record) and lacks_initial_data(self.memory, self.lsn, self.timeline)

@@ -34,7 +34,7 @@ def test_the_needed_space_includes_the_switchover_threshold():
 def test_a_check_stops_before_the_primary_would_switch_over(world, monkeypatch, free_mb, stops):
     space = DiskSpace(free_mb * MB, 10 * GB)
     monkeypatch.setattr(major_upgrade, "disk_space_of", lambda _: space)
-    upgrade = major_upgrade.MajorUpgrade(world.instance, print)
+    upgrade = major_upgrade.MajorUpgrade(world.instance)
     upgrade._deadline = time.monotonic() + 60
     assert not space.is_short
     assert ("free space" in (upgrade._why_stop_writing() or "")) is stops

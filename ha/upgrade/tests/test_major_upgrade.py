@@ -38,7 +38,7 @@ def test_a_primary_stops_reporting_its_upgrade_at_the_time_limit(world):
 def test_a_primary_without_upgraded_standbys_stops_at_the_time_limit(world):
     world.actions.run_as_primary()
     world.actions.confirmed.standbys = 0
-    upgrade = MajorUpgrade(world.instance, print)
+    upgrade = MajorUpgrade(world.instance)
     upgrade.progress, upgrade._deadline = {"steps": []}, world.now + 1
     with pytest.raises(Abandoned, match="time limit"):
         upgrade._await_acknowledgement()
@@ -54,7 +54,7 @@ def test_upgraded_data_does_not_resume_the_old_epoch_after_a_crash(world):
         return decide_start(voter.quorum, voter.load(empty=False), LocalData(present=True), peers, 60)
 
     assert isinstance(start(), Resume)
-    MajorUpgrade(world.instance, print)._give_up_epoch()
+    MajorUpgrade(world.instance)._give_up_epoch()
     assert isinstance(start(), StartStandby)
 
 
