@@ -51,6 +51,7 @@ class WatchedDecider(Decider):
         before, state = self._seen, self.state
         if state is not before:
             self._seen, change = state, f"{before.value} -> {state.value}"
+            self._node.state = state
             Scheduler.active.note(self._node.name, f"state: {change}")
             self._node.cluster.counts[change] += 1
             if state is not State.STOPPED and state not in TRANSITIONS[before]:

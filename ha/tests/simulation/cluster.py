@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from ha.base.settings import MAX_VOTERS, Member, Pgpool, Postgres, Secrets, Settings, Timing
+from ha.decider.state import State
 from ha.net.http import Answer, Route
 from ha.node.agent import Agent
 from ha.quorum.record import GENESIS, NEVER, Epoch
@@ -18,6 +19,7 @@ from ha.tests.simulation import postgres as model
 from ha.tests.simulation.ledger import Branch, Ledger, Wal
 from ha.tests.simulation.network import Network
 from ha.tests.simulation.scheduler import Process, Scheduler, Violation
+from ha.tests.simulation.steps import STEPS
 
 GRACE_S = 90.0
 PROBE_S, PROBE_FAILURES = 5.0, 6
@@ -63,6 +65,8 @@ class Node:
         """How much WAL is replayed in one step, in which the primary writes one record."""
         self.is_terminating, self.revision, self.uid = False, cluster.revision, 0
         self.annotations: dict[str, str] = {}
+        self.state = State.STOPPED
+        """The state that the agent has last reported."""
         self._program: Agent | None = None
 
     @property
@@ -78,9 +82,11 @@ class Node:
 
     def fails(self, step: str) -> bool:
         """Return whether this step fails now."""
+        assert step in STEPS, step
         if not self.failing.get(step):
             return False
         self.failing[step] -= 1
+        self.cluster.counts[f"failed {step}"] += 1
         Scheduler.active.note("fault", f"{step} fails on {self.name}")
         return True
 
@@ -110,7 +116,7 @@ class Node:
         if not self.agent.is_alive:
             return
         scheduler.note(self.name, f"container: {why}")
-        self.agent.is_alive, self.routes, self._program = False, {}, None
+        self.agent.is_alive, self.routes, self._program, self.state = False, {}, None, State.STOPPED
         if self.postgres is not None:
             self.postgres.exit("with its container")
         self.cluster.network.reset(self)
@@ -184,6 +190,8 @@ class Cluster:
         self.counts: Counter[str] = Counter()
         self.unknown_transitions: list[str] = []
         self.was_impaired = False
+        self.losses = 0
+        """How many volumes and vote records have been lost."""
         self.verify_s = copy_s / 4
         """How long the verification of a finished clone takes."""
         self.all_nodes = [Node(self, ordinal) for ordinal in range(MAX_VOTERS)]

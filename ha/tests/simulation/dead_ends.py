@@ -10,7 +10,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from ha.base.settings import Settings
-from ha.tests.simulation import faults
+from ha.decider.state import State
+from ha.tests.simulation import commands, faults
 from ha.tests.simulation.cluster import GRACE_S, Node
 from ha.tests.simulation.operator import await_writes
 from ha.tests.simulation.postgres import Disk
@@ -36,6 +37,7 @@ def _hold_down(node: Node) -> None:
 def _wipe(node: Node) -> None:
     _hold_down(node)
     node.disk, node.postgres = Disk(), None
+    node.cluster.losses += 1
 
 
 def step_fails(schedule: Schedule) -> None:
@@ -63,10 +65,11 @@ def step_fails(schedule: Schedule) -> None:
 
 
 def volumes_lost(schedule: Schedule) -> None:
-    """Any number of volumes but one are lost at once. Only the loss of more than k may need an operator."""
+    """Any number of volumes are lost at once. Only the loss of more than k may need an operator."""
     cluster, random = schedule.cluster, schedule.random
-    count = random.randint(2, cluster.members - 1)
-    lost = random.sample(random.choice((cluster.nodes, cluster.standbys)), count)
+    count = random.choice((*range(2, cluster.members),) * 4 + (cluster.members,))
+    among = random.choice((cluster.nodes, cluster.standbys))
+    lost = random.sample(among, min(count, len(among)))
     # The others may be down too, and come back last.
     others = [node for node in cluster.nodes if node not in lost] if random.random() < 0.4 else []
     for node in lost:
@@ -77,7 +80,21 @@ def volumes_lost(schedule: Schedule) -> None:
         schedule.scheduler.block(random.choice((0.0, 8.0)))
         for node in nodes:
             node.holds -= 1
-    await_writes(cluster, may_unlock=count > cluster.members // 2)
+
+
+def unlock_beside_elections(schedule: Schedule) -> None:
+    """`ha unlock` runs on busy nodes. With five instances, a second standby has its volume, and clones take long."""
+    cluster, random = schedule.cluster, schedule.random
+    cluster.copy_s = 25.0
+    for node in (cluster.primary, *random.sample(cluster.standbys, cluster.members // 2)):
+        _wipe(node)
+        node.holds -= 1
+    for node in cluster.nodes:
+        node.agent.lag_s = faults.BUSY_LAG_S
+    await_writes(cluster, may_unlock=True, within_s=random.uniform(8, 20))
+    cluster.losses = 0
+    for node in cluster.nodes:
+        node.agent.lag_s = 0.0
 
 
 def first_volume_lost_in_growth(schedule: Schedule) -> None:
@@ -165,21 +182,32 @@ def restore_in_place(schedule: Schedule) -> None:
     else:
         schedule.inject(faults.request_switchover, schedule.primary, schedule.for_s(0))
         scheduler.block(random.uniform(0, 3))
-    _send_step(schedule, cluster.nodes, {"step": "stop"})
-    cluster.verify_s = 0.5
-    cluster.ledger.allow_loss()
-    cluster.ledger.promotions.clear()
-    for nodes in (cluster.nodes[1:], cluster.nodes[:1]):
-        _send_step(schedule, nodes, {"step": "begin", "lineage": "earlier", "at": "latest"})
+    schedule.start("verify", lambda: setattr(cluster, "verify_s", 0.5), 1.0)
+    if why := commands.restore(cluster):
+        raise Violation("restore refused", why)
     await_writes(cluster, may_unlock=False)
 
 
-def _send_step(schedule: Schedule, nodes: list[Node], order: dict[str, str]) -> None:
-    def send(node: Node) -> None:
-        answer = node.request("POST /restore", order, 60.0)
-        if answer is None or answer.status != 200:
-            raise Violation("restore refused", f"{order['step']} on {node.name}: {answer and answer.body}")
+def restore_is_cancelled(schedule: Schedule) -> None:
+    """A restore that would outlast the grace period ends for a second `ha restore`, or for SIGTERM."""
+    cluster, scheduler, first = schedule.cluster, schedule.scheduler, schedule.cluster.nodes[0]
+    usual_s, cluster.copy_s, uid = cluster.copy_s, 2 * GRACE_S, first.uid
+    commands.restore(cluster)
+    scheduler.poll(lambda: first.state is State.INITIALIZING, 30, 0.25)
+    scheduler.block(2.0)
+    cluster.copy_s = usual_s
+    if schedule.random.random() < 0.5:
+        first.terminate()
+        scheduler.poll(lambda: first.uid != uid, GRACE_S + 1, 0.25)
+    elif why := commands.restore(cluster):
+        raise Violation("restore refused", why)
 
-    for node in nodes:
-        schedule.start("restore", lambda node=node: send(node))
-    schedule.await_faults()
+
+def major_upgrade(schedule: Schedule) -> None:
+    """`ha upgrade` succeeds with one promotion and without a clone."""
+    cluster = schedule.cluster
+    if why := commands.upgrade(cluster.primary):
+        raise Violation("upgrade refused", why)
+    schedule.expect_promotions(1, "not one switchover")
+    if cluster.counts["clones"] or any(node.disk.version.major != 18 for node in cluster.nodes):
+        raise Violation("not linked", "an instance was cloned, or has the old version")

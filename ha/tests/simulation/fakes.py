@@ -1,4 +1,4 @@
-"""The agent's classes that would touch PostgreSQL, the volume or Kubernetes.
+"""The agent's classes that would touch PostgreSQL or Kubernetes.
 
 Each acts on the node whose agent calls it. patches.py says what each one replaces.
 """
@@ -13,25 +13,20 @@ from typing import Any
 
 import psycopg2
 
-from ha.base.process import IMMEDIATE_STOP_S
+from ha.base.process import IMMEDIATE_STOP_S, CommandFailed
 from ha.base.settings import Settings
-from ha.postgres.data_directory import Acknowledged, LocalData
-from ha.postgres.data_removal import NoKnownCopy, Reason
-from ha.postgres.limits.disk_space import DiskSpace
-from ha.postgres.monitoring import disk_activity, login_check, progress
+from ha.postgres.monitoring import login_check, progress
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_query import upstream_name
 from ha.postgres.server import FAST_STOP_S, LOGIN_S, STATUS_TIMEOUT_S
 from ha.postgres.sessions.sql import QueryFailed
 from ha.postgres.wal.wal_names import show_lsn
-from ha.quorum.record import NEVER, Epoch, Lost, Memory, Record
-from ha.tests.simulation.ledger import Wal
+from ha.quorum.record import NEVER, Epoch
 from ha.tests.simulation.network import here
-from ha.tests.simulation.postgres import RECORD_BYTES, VOLUME_BYTES, Postgres
+from ha.tests.simulation.postgres import RECORD_BYTES, Postgres
 from ha.tests.simulation.primitives import sleep
 from ha.tests.simulation.scheduler import Scheduler, Violation
-
-MAJOR = 17
+from ha.tests.simulation.steps import failure_of
 
 
 class Inert:
@@ -61,6 +56,17 @@ def take(low_s: float, high_s: float) -> None:
     sleep(Scheduler.active.random.uniform(low_s, high_s))
 
 
+def step(name: str, error: Callable[[str], Exception] = OSError) -> None:
+    """Raise the error if this step of a procedure fails now."""
+    if here().fails(name):
+        raise error(failure_of(name))
+
+
+def program_error(message: str) -> CommandFailed:
+    """Return the error of a program, for `step`."""
+    return CommandFailed(["program"], 1, message)
+
+
 def work(is_done: Callable[[], object], timeout_s: float, beat: Callable[[], None]) -> bool:
     """Wait for another program, with heartbeats."""
     return Scheduler.active.poll(lambda: beat() or is_done(), timeout_s)
@@ -84,6 +90,7 @@ class Session:
     def execute(self, sql: str, *_: Any) -> None:
         """Run a statement."""
         if sql == "CHECKPOINT":
+            step("own checkpoint", psycopg2.OperationalError)
             take(0.05, 0.5)
             self.commit()
 
@@ -137,11 +144,10 @@ class Server:
         """Start the postmaster."""
         take(0.005, 0.02)
         node, scheduler, agent = self._node, Scheduler.active, self._node.agent
-        if node.fails("start"):
-            raise OSError("Resource temporarily unavailable")
+        step("start")
         if node.postgres is not None and node.postgres.phase != "exited":
             raise Violation("two postmasters", node.name)
-        if node.disk.wal is None or node.disk.is_rewinding:
+        if node.disk.wal is None or node.disk.is_rewinding or node.disk.upgraded:
             raise Violation("start on unfinished data", node.name)
         ready_at = scheduler.now + scheduler.random.uniform(0.1, 0.6) + 5 * agent.lag_s + node.recovery_s
         node.disk.replayed = max(0, node.disk.replayed - 20 * RECORD_BYTES)
@@ -175,6 +181,8 @@ class Server:
         if self._child is not None:
             self._child.exit("SIGKILL")
 
+    kill_and_wait = kill
+
     def reload(self) -> None:
         """Have the startup process reread primary_conninfo."""
         if self._child is not None:
@@ -182,6 +190,7 @@ class Server:
 
     def connect(self, dbname: str = "") -> Session:
         """Open a session."""
+        step("login", psycopg2.OperationalError)
         try:
             return Session(self._log_in(object(), LOGIN_S))
         except QueryFailed as error:
@@ -250,6 +259,7 @@ class Admission(Inert):
 
     def reset(self, *_: Any) -> None:
         """Keep clients out."""
+        step("configuration")
         self._epoch, self.is_open = NEVER, False
 
     def publish(self, epoch: Epoch, *, is_open: bool | None = None) -> bool:
@@ -257,136 +267,16 @@ class Admission(Inert):
         wanted = (epoch, self.is_open if is_open is None else is_open)
         if wanted == (self._epoch, self.is_open):
             return False
+        step("admission")
         self._epoch, self.is_open = wanted
         self._node.postgres.is_open = self.is_open
         self._server.reload()
         return True
 
 
-class Volume(Inert):
-    """The data directory and its marks."""
-
-    def __init__(self, root: Path) -> None:
-        self.root, self.pgdata, self._disk = root, root / "pgdata", here().disk
-        self.reserve = Inert()
-        self.incoming: Wal | None = None
-
-    @property
-    def empty(self) -> bool:
-        """Whether there is no data."""
-        return self._disk.wal is None
-
-    @property
-    def whole(self) -> bool:
-        """Whether there is data, and no rewind or clone of it is unfinished."""
-        return self._disk.wal is not None and not self._disk.is_rewinding
-
-    def note(self, *, rewinding: bool) -> None:
-        """Mark the data as unfinished, or clear that mark."""
-        self._disk.sync()
-        self._disk.is_rewinding = rewinding
-
-    def disown(self) -> None:
-        """Mark the data as unfinished, and remove the vote record."""
-        self.note(rewinding=True)
-        self._disk.vote = self._disk.acknowledged = None
-
-    @property
-    def acknowledged(self) -> Acknowledged | None:
-        """How much WAL is known to be acknowledged."""
-        return self._disk.acknowledged
-
-    def note_acknowledged(self, known: Acknowledged) -> None:
-        """Store how much WAL is acknowledged."""
-        self._disk.acknowledged = known
-
-    def drop_data(self, reason: Reason, _: Any) -> None:
-        """Check that only `ha unlock` makes an instance set its data aside: no volume is rolled back here."""
-        if isinstance(reason, NoKnownCopy) and not here().cluster.ledger.may_have_lost:
-            raise Violation("data set aside", f"{here().name}: {reason}")
-        self._disk.acknowledged = None
-
-    def adopt_incoming(self, *, is_clone: bool) -> None:
-        """Replace the data with the clone."""
-        assert self.incoming is not None
-        self._disk.sync()
-        replace_data(self.incoming)
-        self._disk.is_corrupt, self._disk.is_damaged, self._disk.acknowledged = False, False, None
-
-    def give_up(self, *_: Any) -> None:
-        """Make this an empty volume."""
-        disk = self._disk
-        disk.wal, disk.vote, disk.acknowledged, disk.is_rewinding, disk.slots_epoch = (
-            None,
-            None,
-            None,
-            False,
-            NEVER,
-        )
-
-    def inspect(self) -> LocalData:
-        """Describe the data."""
-        return LocalData(present=not self.empty, damaged=not self.empty and not self.whole)
-
-    def disk_space(self) -> DiskSpace:
-        """Return the free space."""
-        return DiskSpace(self._disk.free_bytes, VOLUME_BYTES)
-
-    def release_reserve_if_full(self) -> bool:
-        """Return whether the volume is full. The simulation has no reserve."""
-        return self.disk_space().is_full
-
-    def old_bytes(self, _: Any) -> int:
-        """Return the size of the data."""
-        return 1
-
-    def checkpoint(self) -> int:
-        """Return the LSN of the last shutdown checkpoint."""
-        take(0.01, 0.03)
-        return self._disk.checkpoint
-
-    def make_standby(self) -> None:
-        """Start as a standby without an upstream, and without the slots of a primary."""
-        self._disk.is_standby, self._disk.upstream, self._disk.slots_epoch = True, None, NEVER
-
-    def make_primary(self) -> None:
-        """Start as primary."""
-        self._disk.is_standby = False
-
-    def set_upstream(self, upstream: Mapping[str, str]) -> None:
-        """Write primary_conninfo and primary_slot_name."""
-        self._disk.upstream = _parse_upstream(upstream) if upstream else None
-
-
-def replace_data(wal: Wal) -> None:
-    """Give this node a copy of the primary's data."""
-    node = here()
-    if node.postgres is not None and node.postgres.phase != "exited":
-        raise Violation("data replaced under a running PostgreSQL", node.name)
-    node.disk.wal, node.disk.replayed = wal, wal.end
-
-
-def _parse_upstream(upstream: Mapping[str, str]) -> tuple[str, int]:
+def parse_upstream(upstream: Mapping[str, str]) -> tuple[str, int]:
+    """Return the primary's name and epoch."""
     return str(upstream_name(upstream["primary_conninfo"])), int(upstream["primary_slot_name"].split("_")[-1])
-
-
-class Store:
-    """The vote record's file. A crash during a write leaves the old or the new record."""
-
-    def __init__(self, *_: Any) -> None:
-        self._disk = here().disk
-
-    def read(self) -> Memory:
-        """Return the record."""
-        return self._disk.vote or Lost("the vote record does not exist", blank=True)
-
-    def write(self, record: Record) -> None:
-        """Write and rename the file."""
-        self._disk.sync()
-        if here().fails("vote record"):
-            raise OSError("Input/output error")
-        self._disk.vote = record
-        take(0.0, 0.005)
 
 
 class ReceiverShutdown:
@@ -420,7 +310,7 @@ class BacklogReceiver:
     def start(self) -> None:
         """Connect to the source."""
         if self._is_same_history is None:
-            self._postgres.agent_upstream = _parse_upstream(self._upstream)
+            self._postgres.agent_upstream = parse_upstream(self._upstream)
         else:
             Scheduler.active.spawn(here().agent, "receiver", self._fetch)
 
@@ -454,48 +344,6 @@ class BacklogReceiver:
         postgres.wait(lambda: postgres.link is None, within_s)
         self.flushed = postgres.wal.end
         return postgres.link is None
-
-
-class WriteCheck(disk_activity.WriteCheck):
-    """Times one fsync."""
-
-    def run(self) -> None:
-        """Note whether the fsync was quick."""
-        began = Scheduler.active.now
-        here().disk.sync()
-        self._quick_at = began if Scheduler.active.now - began <= disk_activity.QUICK_S else float("-inf")
-
-
-class WriteRate(Inert):
-    """The block device's counters."""
-
-    def is_writing(self, now: float) -> bool:
-        """Return whether the disk completes writes."""
-        return not here().disk.is_stalled
-
-
-class ChecksumScan(Inert):
-    """Finds corrupt pages at once, and needs two seconds to verify all pages."""
-
-    suspect = ()
-
-    def __init__(self, *_: Any) -> None:
-        self._disk, self._began = here().disk, 0.0
-
-    @property
-    def corrupt(self) -> tuple[str, ...]:
-        """The damaged relations."""
-        return ("todos",) if self._disk.is_corrupt else ()
-
-    @property
-    def verified_ago_s(self) -> float | None:
-        """How long ago the last complete scan began."""
-        ago_s = Scheduler.active.now - self._began
-        return ago_s if self._began and ago_s > 2 and not self.corrupt else None
-
-    def request_verification(self) -> None:
-        """Begin a scan."""
-        self._began = Scheduler.active.now
 
 
 class DeclaredSource:

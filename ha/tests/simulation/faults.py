@@ -13,6 +13,8 @@ from ha.tests.simulation.postgres import RECORD_BYTES, Disk
 from ha.tests.simulation.scheduler import Scheduler, Violation
 
 Fault = Callable[[Node, Random], Iterator[None]]
+BUSY_LAG_S = 0.6
+"""The longest wait for a CPU on a saturated node."""
 WATCHDOG_S = {"safe": 6.0, "fast": 4.0}
 
 
@@ -63,6 +65,7 @@ def lose_volume(node: Node, random: Random) -> Iterator[None]:
     """Replace the volume with an empty one."""
     node.kill("SIGKILL")
     node.disk, node.postgres = Disk(), None
+    node.cluster.losses += 1
     yield from kill_pod(node, random)
 
 
@@ -70,6 +73,7 @@ def lose_vote_record(node: Node, random: Random) -> Iterator[None]:
     """Delete vote.json."""
     node.kill("SIGKILL")
     node.disk.vote = None
+    node.cluster.losses += 1
     yield from kill_pod(node, random)
 
 
@@ -146,6 +150,14 @@ def slow_disk(node: Node, random: Random) -> Iterator[None]:
 def slow_cpu(node: Node, random: Random) -> Iterator[None]:
     """Make each thread wait up to a quarter of a second for a CPU."""
     with _changed(node, "lag_s", random.uniform(0.02, 0.25), 0.0):
+        node.agent.lag_s = node.lag_s
+        yield
+    node.agent.lag_s = 0.0
+
+
+def busy_cpu(node: Node, _: Random) -> Iterator[None]:
+    """Make each thread wait for a CPU, 300 ms on average."""
+    with _changed(node, "lag_s", BUSY_LAG_S, 0.0):
         node.agent.lag_s = node.lag_s
         yield
     node.agent.lag_s = 0.0

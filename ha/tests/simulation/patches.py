@@ -24,28 +24,30 @@ from ha.failover.election_timing import ElectionBackOff
 from ha.failover.instance import Instance
 from ha.postgres.cloning.clone import Need
 from ha.postgres.monitoring.status import NodeStatus
-from ha.tests.simulation import background, fakes, network, primitives, programs, rollout
+from ha.tests.simulation import background, fakes, network, primitives, programs, rollout, upgrades, volume
 from ha.tests.simulation.fakes import Inert
 from ha.tests.simulation.network import here
 from ha.tests.simulation.scheduler import Violation
 
 INERT = """
-AlterSystem Backups Certificate Databases DerivedParameters History Hosts InstallationState Maintenance
-MajorUpgrade Names Parameters Reaper Restoring RoleSecrets TrialStart WorkFolder activate begin_fresh_segment
-drop_unreached ensure_roles find_unreached for_each_pool identity_route keep_target keep_wal_level logical_slots
-partial_record read_table register_upstream registry render_config set_aside_data standby_floor
+AlterSystem Backups Certificate Databases DerivedParameters History Hosts InstallationState Maintenance Names
+Parameters Reaper RoleSecrets TrialStart activate backup_problems begin_fresh_segment database_problems drop_unreached
+ensure_roles find_unreached for_each_pool icu_version identity_route keep_wal_level logical_slots partial_record
+read_table register_upstream registry render_config set_aside_data standby_floor tasks_after_upgrade text_tasks
+untrusted_code
 """
-FAKES = """
-Admission BacklogReceiver ChecksumScan DeclaredSource ReceiverShutdown Server Store Volume WriteCheck WriteRate
-"""
-PROGRAMS = """
-Clone await_calm await_exit checkpoint_source connect_to end_of_wal ensure_slots initialise receivers rewind run send
-startup_process waits_for_disk write_epoch
-"""
+FAKES = {
+    fakes: "Admission BacklogReceiver DeclaredSource ReceiverShutdown Server",
+    volume: "ChecksumScan Store Volume WriteCheck WriteRate",
+    upgrades: "CatalogArchive PgUpgrade WorkFolder count_objects read_control trial_load",
+    programs: """
+    Clone Restoring await_calm await_exit checkpoint_source connect_to end_of_wal ensure_slots initialise keep_target
+    receivers rewind run send startup_process waits_for_disk write_epoch
+    """,
+}
 REPLACEMENTS: dict[str, Any] = {
     **dict.fromkeys(INERT.split(), Inert),
-    **{name: getattr(fakes, name) for name in FAKES.split()},
-    **{name: getattr(programs, name) for name in PROGRAMS.split()},
+    **{name: getattr(module, name) for module, names in FAKES.items() for name in names.split()},
     **dict.fromkeys(("LogicalSlots", "UnreachablePods", "Watchdog"), background.Idle),
     **dict.fromkeys(("KubernetesApi", "Pods"), rollout.Pods),
     "why_setting_is_needed": lambda volume: None,
@@ -64,8 +66,11 @@ REPLACEMENTS: dict[str, Any] = {
     "awaits_wal": lambda: False,
     "call": network.call,
     "has_record_after": lambda _, lsn: here().disk.wal.end > lsn,
-    "installed": lambda: (fakes.MAJOR,),
-    "major_of": lambda _: fakes.MAJOR,
+    "installed": lambda: (17, 18),
+    "major_of": lambda _: here().disk.version.major,
+    "wanted_major": lambda _: 18,
+    "disk_space_of": lambda _: None,
+    "Origin": Inert(),
     "need": lambda _: Need(1, 1),
     "oldest_segment": lambda settings, primary: programs.connect_to(settings, primary) and 0,
     "serve": network.serve,

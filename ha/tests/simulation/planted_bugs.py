@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from ha.decider.decide import RULES
+from ha.decider.state import State
 from ha.failover.resync import Resync
 from ha.quorum.record import Epoch, Position
 from ha.tests.simulation.fakes import Inert
@@ -42,4 +44,12 @@ BUGS: dict[str, dict[str, Any]] = {
     "non-voting-copy": {"_has_lost_only_voter": lambda *_: False},
     # A clone goes on during `ha restore`.
     "deaf-clone": {"Resync": _without_cancel},
+    # A restore goes on after SIGTERM, or after the next `ha restore`.
+    "deaf-restore": {"RULES": {**RULES, State.INITIALIZING: ()}},
+    # A standby deposes the primary of `ha unlock` while the others are being cloned.
+    "futile-election": {"lacks_voters": lambda _: False, "would_lose": lambda *_: False},
+    # The status does not show the error of a step that keeps failing.
+    "hidden-error": {"ERROR_SHOWN_S": 0.0},
+    # The status names no command when all data is lost.
+    "no-advice": {"_has_lost_all_data": lambda _: False},
 }

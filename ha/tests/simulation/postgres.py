@@ -29,6 +29,15 @@ TCP_WINDOW_S = 0.5
 """How long WAL keeps arriving over a connection whose other direction is cut."""
 
 
+@dataclass(frozen=True)
+class Version:
+    """The data's major version and system identifier. After an upgrade: the WAL before and after it."""
+
+    major: int = 17
+    system_id: str = "1"
+    upgrade: tuple[Wal, Wal] | None = None
+
+
 @dataclass
 class Disk:
     """What survives a crash, and how fast it is written. `replayed` is where the next recovery begins."""
@@ -36,6 +45,10 @@ class Disk:
     wal: Wal | None = None
     vote: Record | None = None
     acknowledged: Acknowledged | None = None
+    version: Version = field(default_factory=Version)
+    upgraded: Version | None = None
+    """The next version's data, being linked. Until that is swapped in or removed, the old data must not start."""
+    restore_target: object = None
     replayed: int = 0
     checkpoint: int = 0
     is_rewinding: bool = False
@@ -121,14 +134,14 @@ class Postgres:
 
     def status(self) -> NodeStatus:
         """Return the result of the agent's status query."""
-        name, wal = self.node.name, self.wal
+        name, wal, system_id = self.node.name, self.wal, self.node.disk.version.system_id
         if self.phase == "primary":
             replicas = tuple(
                 Replica(name, "streaming", "quorum", wal.end - link.acknowledged)
                 for name, link in self.senders.items()
             )
             return NodeStatus(
-                name, "primary", wal.branch.timeline, wal.end, True, system_id="1", replicas=replicas
+                name, "primary", wal.branch.timeline, wal.end, True, system_id=system_id, replicas=replicas
             )
         return NodeStatus(
             name,
@@ -139,7 +152,7 @@ class Postgres:
             received=self.received,
             streaming=self.has_walreceiver,
             receiving_from=self.upstream[0] if self.upstream else None,
-            system_id="1",
+            system_id=system_id,
         )
 
     def exit(self, why: str) -> None:
@@ -270,7 +283,7 @@ class Postgres:
         primary = source.primary_for(self.node)
         if primary is None or source.disk.slots_epoch != epoch or self.node.name in primary.senders:
             return
-        if not primary.wal.contains(self.wal):
+        if not primary.wal.contains(self.wal) or source.disk.version != self.node.disk.version:
             raise Violation("diverged standby", f"{self.node.name} connects to {name} with {self.wal}")
         self.link = Link(primary, self, next(self.node.cluster.pids), (name, epoch), in_agent, now, now)
         primary.senders[self.node.name] = self.link

@@ -8,9 +8,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from ha.tests.simulation.scheduler import Scheduler, Task
+from ha.tests.simulation.steps import failure_of
 
 PREEMPTED = 0.3
 """The probability that a thread loses the CPU just before it takes a lock."""
+OPERATIONS = ("switching-over", "resyncing", "upgrading", "upgrade", "initializing")
+"""The threads whose start can fail."""
 UNIX_TIME = 1_800_000_000.0
 
 
@@ -39,12 +42,14 @@ class Lock:
             if self._depth and not scheduler.wait(self._waiters, lambda: not self._depth, timeout_s):
                 return False
         self._owner, self._depth = scheduler.task, self._depth + 1
+        scheduler.task.holds_vote_lock |= self.is_reentrant
         return True
 
     def release(self, *_: object) -> None:
         """Release the lock."""
         self._depth -= 1
         if not self._depth:
+            self._owner.holds_vote_lock &= not self.is_reentrant
             self._owner = None
             Scheduler.active.notify(self._waiters)
 
@@ -56,7 +61,7 @@ class Lock:
 
 
 class RLock(Lock):
-    """threading.RLock."""
+    """threading.RLock. The vote lock is the only one that is simulated."""
 
     is_reentrant = True
 
@@ -133,10 +138,8 @@ class Thread:
 
     def start(self) -> None:
         """Start the thread."""
-        if self.name in ("switching-over", "resyncing") and Scheduler.active.task.process.node.fails(
-            "thread"
-        ):
-            raise RuntimeError("can't start new thread")
+        if self.name in OPERATIONS and Scheduler.active.task.process.node.fails("thread"):
+            raise RuntimeError(failure_of("thread"))
         self._is_started = True
         Scheduler.active.spawn(Scheduler.active.task.process, self.name, self._run)
 

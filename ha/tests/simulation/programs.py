@@ -11,12 +11,13 @@ from ha.base.process import CommandFailed
 from ha.base.settings import Member, Settings
 from ha.postgres.cloning.clone import Abandoned
 from ha.quorum.record import Epoch
-from ha.tests.simulation.fakes import Session, Volume, replace_data, take
+from ha.tests.simulation.fakes import Session, program_error, step, take
 from ha.tests.simulation.ledger import Branch, Wal
 from ha.tests.simulation.network import here
-from ha.tests.simulation.postgres import RECORD_BYTES, Postgres
+from ha.tests.simulation.postgres import RECORD_BYTES, Postgres, Version
 from ha.tests.simulation.primitives import sleep
-from ha.tests.simulation.scheduler import Scheduler
+from ha.tests.simulation.scheduler import Scheduler, Violation
+from ha.tests.simulation.volume import Volume, replace_data
 
 
 class Clone:
@@ -29,18 +30,29 @@ class Clone:
     def run(self) -> None:
         """Copy the data into the volume's second directory."""
         source = _copy(self._primary, self._beat, self._unwanted)
-        if here().fails("clone"):
-            raise CommandFailed(["pg_basebackup"], 1, "Input/output error")
+        step("clone", program_error)
         if source.node.disk.slots_epoch != self._epoch:
             raise CommandFailed(["pg_basebackup"], 1, "the replication slot does not exist")
-        self._volume.incoming = source.wal
+        self._volume.incoming = source.wal, source.node.disk.version
         # The copy is verified without its source.
-        for _ in range(round(4 * here().cluster.verify_s)):
-            self._beat()
-            sleep(0.25)
-            if why := self._unwanted():
-                raise Abandoned(why)
+        run_for(here().cluster.verify_s, self._beat, self._unwanted)
         here().cluster.counts["clones"] += 1
+
+
+def run_for(seconds: float, beat: Callable[[], None], unwanted: Callable[[], str | None]) -> None:
+    """Take the time of a long program that can be abandoned."""
+    for _ in range(max(1, round(4 * seconds))):
+        _keep_running(beat, unwanted)
+
+
+def _keep_running(beat: Callable[[], None], unwanted: Callable[[], str | None]) -> None:
+    task = Scheduler.active.task
+    if task.holds_vote_lock:
+        raise Violation("vote lock held", f"{task.name} on {here().name} waits for a long program")
+    beat()
+    sleep(0.25)
+    if why := unwanted():
+        raise Abandoned(why)
 
 
 def _copy(member: Member, beat: Callable[[], None], unwanted: Callable[[], str | None]) -> Postgres:
@@ -53,10 +65,7 @@ def _copy(member: Member, beat: Callable[[], None], unwanted: Callable[[], str |
         scheduler.now,
     )
     while left_s > 0:
-        beat()
-        sleep(0.25)
-        if why := unwanted():
-            raise Abandoned(why)
+        _keep_running(beat, unwanted)
         if primary is not None and source.primary_for(node) is primary:
             heard_at, left_s = scheduler.now, left_s - (0 if node.disk.is_stalled else 0.25)
         elif node.cluster.network.connects(node, source) or scheduler.now - heard_at > 5:
@@ -67,8 +76,7 @@ def _copy(member: Member, beat: Callable[[], None], unwanted: Callable[[], str |
 def checkpoint_source(settings: Settings, source: Member, *_: Any) -> None:
     """Run a checkpoint on a primary."""
     connect_to(settings, source)
-    if here().fails("checkpoint"):
-        raise psycopg2.OperationalError("checkpoint request failed")
+    step("checkpoint", psycopg2.OperationalError)
 
 
 def rewind(
@@ -76,11 +84,10 @@ def rewind(
 ) -> None:
     """Run pg_rewind. It fails if it sees no divergence, for which it compares only timeline numbers."""
     theirs, mine = _copy(source, beat, unwanted).wal, here().disk.wal
-    if here().fails("rewind"):
-        raise CommandFailed(["pg_rewind"], 1, "could not find previous WAL record")
+    step("rewind", program_error)
     if theirs.contains(mine) or theirs.branch.timeline == mine.branch.timeline:
         raise CommandFailed(["pg_rewind"], 0, "no rewind required")
-    replace_data(theirs)
+    replace_data(theirs, here().disk.version)
     here().cluster.counts["rewinds"] += 1
 
 
@@ -88,6 +95,7 @@ def connect_to(settings: Settings, member: Member, *_: Any) -> Session:
     """Open a session on a primary."""
     source = here().cluster.named(member.name)
     sleep(0.02 if source.cluster.network.connects(here(), source) else settings.timing.connect_timeout_s)
+    step("remote login", psycopg2.OperationalError)
     if (primary := source.primary_for(here())) is None:
         raise psycopg2.OperationalError(f"could not connect to {member.name}")
     return Session(primary)
@@ -95,8 +103,46 @@ def connect_to(settings: Settings, member: Member, *_: Any) -> Session:
 
 def initialise(settings: Settings, volume: Volume, beat: Callable[[], None]) -> None:
     """Run initdb."""
-    take(0.5, 1.5)
-    replace_data(Wal(Branch(settings.me, 0, 1, 0, None), RECORD_BYTES))
+    run_for(Scheduler.active.random.uniform(0.5, 1.5), beat, lambda: None)
+    step("initdb", program_error)
+    _begin_cluster()
+
+
+def _begin_cluster() -> None:
+    """Give this node the first data of a new cluster. The writes of an earlier one were lost with all its volumes."""
+    node, cluster = here(), here().cluster
+    if others := [one.name for one in cluster.nodes if one.disk.wal is not None]:
+        raise Violation("second cluster", f"{node.name} creates new data beside that of {others}")
+    if cluster.ledger.last_at:
+        cluster.ledger.allow_loss()
+        cluster.ledger.promotions.clear()
+    version = Version(system_id=str(next(cluster.pids)))
+    replace_data(Wal(Branch(node.name, 0, 1, 0, None), RECORD_BYTES), version)
+
+
+def keep_target(volume: Volume, target: object, _: str) -> None:
+    """Store the recovery target."""
+    here().disk.restore_target = target
+
+
+class Restoring:
+    """Restores a backup, which takes as long as two clones."""
+
+    def __init__(self, _: Any, __: Any, beat: Callable[[], None], unwanted: Any, **___: Any) -> None:
+        self._beat, self._unwanted = beat, unwanted
+
+    @property
+    def target(self) -> object:
+        """The recovery target of `ha restore`."""
+        return here().disk.restore_target
+
+    def run(self, _: object) -> None:
+        """Create the data."""
+        run_for(2 * here().cluster.copy_s, self._beat, self._unwanted)
+        step("restore", program_error)
+        _begin_cluster()
+        here().disk.restore_target = None
+        here().cluster.counts["restores"] += 1
 
 
 def run(command: Sequence[str], **_: Any) -> str:
@@ -104,7 +150,8 @@ def run(command: Sequence[str], **_: Any) -> str:
     assert "promote" in command, f"the simulation lacks the command {command}"
     take(0.05, 0.2)
     postgres = here().postgres
-    if postgres.phase == "standby" and not here().fails("promote"):
+    step("promote", program_error)
+    if postgres.phase == "standby":
         postgres.promote_at = postgres.promote_at or Scheduler.active.now + 0.05
         if command[0] == "pg_ctl" or postgres.wait(lambda: postgres.phase == "primary", 30):
             return ""
@@ -114,22 +161,21 @@ def run(command: Sequence[str], **_: Any) -> str:
 def ensure_slots(session: Session, settings: Settings, epoch: Epoch) -> None:
     """Create the replication slots of an epoch."""
     if here().disk.slots_epoch != epoch:
-        if here().fails("slots"):
-            raise psycopg2.OperationalError("all replication slots are in use")
+        step("slots", psycopg2.OperationalError)
         here().disk.sync()
         here().disk.slots_epoch = epoch
 
 
 def write_epoch(session: Session, *_: Any) -> None:
     """Insert the epoch's row."""
-    if here().fails("epoch row"):
-        raise psycopg2.ProgrammingError('relation "kube_flask.epochs" does not exist')
+    step("epoch row", psycopg2.ProgrammingError)
     session.commit()
 
 
 def end_of_wal(*_: Any) -> tuple[int, int]:
     """Run pg_waldump."""
     take(0.05, 0.2)
+    step("pg_waldump", program_error)
     return here().disk.wal.branch.timeline, here().disk.wal.end
 
 

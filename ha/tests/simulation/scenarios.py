@@ -12,7 +12,7 @@ from random import Random
 from ha.failover.unlock import decide_unlock
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.vote_record import quorum_of
-from ha.tests.simulation import dead_ends, faults
+from ha.tests.simulation import anything, dead_ends, faults, operator
 from ha.tests.simulation.cluster import FAST, SETTINGS, Cluster, Node
 from ha.tests.simulation.faults import LOSSES, OUTAGES, PLANNED, SLOWNESS, Fault
 from ha.tests.simulation.patches import replaced
@@ -43,9 +43,11 @@ class Schedule:
         self.scenario = random.choices(list(SCENARIOS), list(SCENARIOS.values()))[0]
         if seed % DEAD_END_EVERY == DEAD_END_EVERY - 1:
             self.scenario = random.choices(list(DEAD_ENDS), list(DEAD_ENDS.values()))[0]
+        elif seed % DEAD_END_EVERY == 1:
+            self.scenario = anything.anything
         settings = random.choice((SETTINGS, SETTINGS, FAST))
         self.cluster = Cluster(
-            dead_ends.with_backups(settings) if self.scenario is dead_ends.restore_in_place else settings,
+            dead_ends.with_backups(settings) if self.scenario in WITH_BACKUPS else settings,
             1
             if self.scenario in (growth, dead_ends.first_volume_lost_in_growth)
             else random.choice((3, 3, 3, 5)),
@@ -150,9 +152,10 @@ class Schedule:
             raise Violation("wait without an end", f"the rollout is stuck: {self.cluster.why_unhealthy()}")
 
     def heal(self, steady_s: float = STEADY_S) -> None:
-        """Wait until all faults have ended, and then until the cluster has been healthy for a while."""
+        """Check the one property: once faults stop, the cluster heals, or the status names the cause and a remedy."""
         scheduler, cluster = self.scheduler, self.cluster
         self.await_faults()
+        operator.follow_status(cluster)
         deadline = scheduler.now + HEALS_S
         while why := cluster.why_unhealthy() or scheduler.poll(cluster.why_unhealthy, steady_s, 0.25):
             if scheduler.now > deadline:
@@ -185,7 +188,7 @@ def primary_fails(schedule: Schedule) -> None:
 def busy_failover(schedule: Schedule) -> None:
     """PostgreSQL is killed on the primary while every thread waits for a CPU, 300 ms on average."""
     for node in schedule.cluster.nodes:
-        node.agent.lag_s = 0.6
+        node.agent.lag_s = faults.BUSY_LAG_S
     schedule.scheduler.block(4.0)
     schedule.cluster.primary.postgres.exit("SIGKILL")
     schedule.await_new_primary(2 * FAILOVER_S)
@@ -207,9 +210,10 @@ def successor_fails(schedule: Schedule) -> None:
     candidate = schedule.candidate()
 
     def until_replaced() -> None:
-        began = scheduler.now
+        # A paused postmaster is killed. Its instance may then resume with a new one.
+        began, failed = scheduler.now, candidate.postgres
         if not scheduler.poll(
-            lambda: cluster.ledger.last_at > began and cluster.primary is not candidate, 2 * FAILOVER_S
+            lambda: cluster.ledger.last_at > began and cluster.primary.postgres is not failed, 2 * FAILOVER_S
         ):
             raise Violation("wait without an end", f"no instance has replaced {candidate.name}")
 
@@ -333,17 +337,21 @@ SCENARIOS: dict[Callable[[Schedule], None], int] = {
 }
 """The share of each scenario, in percent."""
 DEAD_ENDS: dict[Callable[[Schedule], None], int] = {
-    dead_ends.step_fails: 35,
-    dead_ends.volumes_lost: 20,
+    dead_ends.step_fails: 25,
+    dead_ends.volumes_lost: 15,
+    dead_ends.unlock_beside_elections: 5,
     dead_ends.most_wal_on_unfit_standby: 15,
     dead_ends.restore_in_place: 10,
     dead_ends.primary_resumes_during_election: 7,
     dead_ends.primary_loses_database: 5,
     dead_ends.first_volume_lost_in_growth: 4,
     dead_ends.pod_deleted_during_rewind: 4,
+    dead_ends.restore_is_cancelled: 5,
+    dead_ends.major_upgrade: 5,
 }
 DEAD_END_EVERY = 4
-"""Every fourth seed draws from DEAD_ENDS instead."""
+"""Every fourth seed draws from DEAD_ENDS instead, and another fourth runs `anything`."""
+WITH_BACKUPS = (dead_ends.restore_in_place, dead_ends.restore_is_cancelled, anything.anything)
 
 
 @dataclass(frozen=True)

@@ -57,6 +57,7 @@ class Task:
     run: Callable[[], object]
     turn: int = 0
     worker: Worker | None = None
+    holds_vote_lock: bool = False
 
 
 class Worker:

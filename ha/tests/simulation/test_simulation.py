@@ -7,7 +7,7 @@ from itertools import count, islice
 
 import pytest
 
-from ha.tests.simulation import dead_ends, scenarios
+from ha.tests.simulation import anything, dead_ends, scenarios
 from ha.tests.simulation.patches import simulated_edge
 from ha.tests.simulation.planted_bugs import BUGS
 from ha.tests.simulation.scheduler import Violation
@@ -29,6 +29,10 @@ PLANTED = [
             ("deaf-rewind", dead_ends.pod_deleted_during_rewind, 0, "wait without an end"),
             ("non-voting-copy", dead_ends.first_volume_lost_in_growth, 0, "dead end"),
             ("deaf-clone", dead_ends.restore_in_place, 0, "restore refused"),
+            ("deaf-restore", dead_ends.restore_is_cancelled, 0, "wait without an end"),
+            ("futile-election", dead_ends.unlock_beside_elections, 0, "does not heal"),
+            ("hidden-error", anything.anything, 53, "cause not named"),
+            ("no-advice", anything.anything, 129, "dead end"),
         )
     ),
 ]
@@ -47,12 +51,18 @@ def seeds_of(scenario, first=0, members=range(4)):
 
 
 def first_failure(bug, scenario, first):
-    seeds = seeds_of(scenario, first, (5,) if bug == "mutual-wait" else range(4))
+    seeds = seeds_of(scenario, first, (5,) if bug in ("mutual-wait", "futile-election") else range(4))
     outcomes = (run(seed, bug) for seed in islice(seeds, 100))
     return next(outcome for outcome in outcomes if outcome.check)
 
 
-@pytest.mark.parametrize("scenario", [*scenarios.SCENARIOS, *scenarios.DEAD_ENDS])
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        pytest.param(one, marks=[pytest.mark.deep] * (one is dead_ends.unlock_beside_elections))
+        for one in (*scenarios.SCENARIOS, *scenarios.DEAD_ENDS, anything.anything)
+    ],
+)
 def test_each_scenario_passes(scenario):
     outcome = run(next(seeds_of(scenario)))
     assert not outcome.check, outcome.report()
