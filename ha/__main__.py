@@ -124,7 +124,7 @@ def _add_move_command(commands: Subparsers) -> None:
         help="switch: cut over; stop: undo the move on both sides; start: copy again; compare: compare again",
     )
     move.add_argument("--wait", action="store_true", help="show progress until the switch is possible")
-    move.add_argument("--disconnect", action="store_true", help="switch although clients bypass PgBouncer")
+    move.add_argument("--disconnect", action="store_true", help="switch although clients bypass the poolers")
     move.add_argument("--json", action="store_true", help="print JSON instead of text")
 
 

@@ -14,7 +14,7 @@ from typing import Any
 from e2e.regression.database import DATA, NAME, agent_settings, verdict
 from ha.databases.declared import Database, Role
 from ha.move.tests import servers
-from ha.move.tests.servers import Move, own_role_statements, refusal, server
+from ha.move.tests.servers import Move, refusal, server
 from ha.move.traps import TRAPS
 
 WITHIN_S, TICK_S = 3600, 5
@@ -55,7 +55,7 @@ def remedy(move: Move) -> None:
         for (name,) in sql(IDENTITIES if kind == "superuser object" else TRAPS[kind].query):
             # An earlier CASCADE may have dropped it. Whatever remains blocks the move.
             refusal(partial(sql, statement.format(name)))
-    sql(own_role_statements()[-1])
+    sql("GRANT postgres TO shop")
     for blocker in move.tick()["blockers"]:
         if advice := blocker.partition("accept that by running there: ")[2]:
             sql(advice)

@@ -63,7 +63,8 @@ def report(status: Status) -> Iterator[str]:
         yield f"restarted {status['restarted_because']}{again}"
     yield from (f"note      {note}" for note in status["notes"])
     yield from (
-        f"to do     {one} bypasses PgBouncer; point it at port 6432 here" for one in status["direct_clients"]
+        f"to do     {one} bypasses the pooler pods, and must be gone for the switch"
+        for one in status["direct_clients"]
     )
     yield from (f"to do     {blocker}" for blocker in status["blockers"])
     yield f"next      {_next(status)}"
@@ -76,14 +77,20 @@ def _next(status: Status) -> str:
         return (
             "point the applications at the source and remove `move` from the settings, or run `ha move start`"
         )
-    if status["ready"]:
+    if _awaits_operator(status):
         return "ha move switch"
     return "ha move --wait" + (", after fixing the above" if status["blockers"] else "")
 
 
+def _awaits_operator(status: Status) -> bool:
+    return bool(status["ready"] and not status.get("switch_declared"))
+
+
 def _is_settled(status: Status) -> bool:
     return bool(
-        status["ready"] or status["finished"] or (status["differences"] and status["phase"] == "following")
+        _awaits_operator(status)
+        or status["finished"]
+        or (status["differences"] and status["phase"] == "following")
     )
 
 
@@ -100,7 +107,9 @@ def _wait(settings: Settings) -> Status | str:
         else:
             stuck = [*status["blockers"], *([status["restarted_because"]] if status["retry_in_s"] else [])]
             is_idle = status["phase"] == "following" and not status["step"]
-            stuck += ["the target has not caught up"] if is_idle else []
+            stuck += [f"waiting until {one} is gone" for one in status["direct_clients"] if status["ready"]]
+            stuck += ["the target has not caught up"] if is_idle and not status["ready"] else []
+            stuck += ["waiting for the switch"] if status["ready"] else []
             line = f"{status['phase']} {next(iter(stuck), status['step'])}".strip()
             unblocked_at = unblocked_at if stuck else now
         if now - unblocked_at > BLOCKED_S:

@@ -88,6 +88,8 @@ class Declared:
     moving: tuple[str, ...] = ()
     """The databases of the setting `move`."""
     backup: Mapping[str, Any] = field(default_factory=dict)
+    switches: bool = False
+    """The setting `move.switch`."""
 
     @classmethod
     def parse(cls, files: Mapping[str, str]) -> Declared:
@@ -105,6 +107,7 @@ class Declared:
                 sizing=Sizing.parse(json.loads(files.get("sizing.json", "{}"))),
                 pg_hba=valid_rules(json.loads(files.get("pg_hba.json", "[]"))),
                 moving=tuple(agent.get("move", {}).get("databases", ())),
+                switches=agent.get("move", {}).get("switch") is True,
                 backup=dict(json.loads(files.get("ha.json", "{}")).get("backup", {})),
             )
         except (KeyError, TypeError, AttributeError) as error:

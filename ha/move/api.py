@@ -22,17 +22,19 @@ ACTIONS = ("switch", "stop", "start", "compare")
 
 
 class SourcePassword:
-    """Reads the key `password` of a Secret. While the API server is down, the last value stays in use."""
+    """Reads one key of a Secret. While the API server is down, the last value stays in use."""
 
-    def __init__(self, api: KubernetesApi, secret: str) -> None:
-        self._api, self._secret, self._known = api, secret, ""
+    def __init__(self, api: KubernetesApi, secret: str, key: str) -> None:
+        self._api, self._secret, self._key, self._known = api, secret, key, ""
 
     def __call__(self) -> str:
         with suppress(ApiError):
             values, _ = self._api.secret(self._secret)
-            self._known = decoded(f"{self._secret}, key password", values.get("password", b""))
+            self._known = decoded(f"{self._secret}, key {self._key}", values.get(self._key, b""))
         if not self._known:
-            raise MoveError(f"the Secret {self._secret} (move.secret) is missing, or has no key `password`")
+            raise MoveError(
+                f"the Secret {self._secret} (move.secret) is missing, or has no key `{self._key}` (move.secret_key)"
+            )
         return self._known
 
 
@@ -46,7 +48,8 @@ def start(instance: Instance) -> list[Route]:
             return None
         return me.leads, me.memory.lineage
 
-    password = SourcePassword(KubernetesApi(), (settings.move or {})["secret"])
+    config = settings.move or {}
+    password = SourcePassword(KubernetesApi(), config["secret"], config.get("secret_key", "password"))
     platform = Platform(
         term, instance.databases.adopted, instance.databases.passwords, password, Poolers(settings)
     )
@@ -60,6 +63,8 @@ def start(instance: Instance) -> list[Route]:
     def route(_: Any) -> Answer:
         # A copy's clients must not reach the server that its source migrates from.
         found = mover.route() if instance.installation.may_run_jobs else {}
+        if found == {} and instance.installation.may_run_jobs and mover.is_switched:
+            found = {"switched": True}
         return Answer(503, "this instance does not know the route") if found is None else Answer(200, found)
 
     def command(body: Any) -> Answer:

@@ -16,7 +16,6 @@ MB = 1 << 20
 USABLE = 0.7
 """The share of the target's free space that the copy may take. The rest is for its WAL."""
 SHOWN = 5
-OWN_ROLE = "docs/how-to/move.md has the SQL under 'If the application logs in as postgres'"
 DATA_GROUPS = ("pg_read_all_data", "pg_write_all_data")
 
 
@@ -82,6 +81,9 @@ class ServerFacts:
     target_workers: int = 4
     synchronous_standby_names: str = ""
     is_bitnami: bool = False
+    other_databases: Sequence[str] = ()
+    renamed_with_tls: Sequence[str] = ()
+    """The databases that have another name on the source, if it offers TLS."""
 
 
 def is_same_locale(one: str, other: str) -> bool:
@@ -90,29 +92,52 @@ def is_same_locale(one: str, other: str) -> bool:
 
 
 def findings(
-    facts: ServerFacts, declared: Declared, roles: Collection[str], *, allow_unlimited_slot: bool = False
+    facts: ServerFacts,
+    declared: Declared,
+    roles: Collection[str],
+    *,
+    allow_unlimited_slot: bool = False,
+    creates_owner: bool = False,
 ) -> list[Finding]:
     """Return all findings. `roles` are the declared roles that may connect to the moving databases."""
-    found = [*map(Finding, _server(facts)), *_roles(facts, declared, roles)]
+    found = [*map(Finding, _server(facts)), *_roles(facts, declared, roles), *_server_notes(facts)]
+    if not creates_owner and not any(role.can_login for name, role in facts.roles.items() if name in roles):
+        text = (
+            "none of the declared roles can log in to the source. Declare the application's role, or set"
+            f" move.create_owner if it logs in as {facts.user}"
+        )
+        found.append(Finding(text))
     if not facts.limits_slots:
         text = (
             "a replication slot could fill the source's disk. Choose a limit that fits its free space, and run on the"
-            " source: ALTER SYSTEM SET max_slot_wal_keep_size = '4GB'; then SELECT pg_reload_conf()."
+            " source: ALTER SYSTEM SET max_slot_wal_keep_size = '4GB'; then SELECT pg_reload_conf()"
+            " (Bitnami: set it in postgresql.extendedConf)."
             " If the source lacks that parameter, set move.allow_unlimited_slot and watch its disk"
         )
         found.append(Finding(text, not allow_unlimited_slot))
-    if facts.is_bitnami:
-        text = (
-            "the probes of Bitnami's chart log in as the application's role, which the switch locks out."
-            " Replace them before the switch, as in step 1 of docs/how-to/move.md"
-        )
-        found.append(Finding(text, blocks=False))
     for name, database in facts.databases.items():
         found += [
             Finding(f"database {name}: {one.text}", one.blocks)
             for one in _database(name, database, declared, roles)
         ]
     return found
+
+
+def _server_notes(facts: ServerFacts) -> list[Finding]:
+    notes = [
+        f"the source's database {name} does not move. Declare it, or keep the source and its address for it"
+        for name in facts.other_databases
+    ]
+    notes += [
+        f"database {name}: until the switch, its new name works at port 5432 only without TLS, and at port 6432"
+        for name in facts.renamed_with_tls
+    ]
+    if facts.is_bitnami:
+        notes.append(
+            "the probes of Bitnami's chart log in as the application's role, which the switch locks out."
+            " Replace them before the switch, as in step 1 of docs/how-to/move.md"
+        )
+    return [Finding(note, blocks=False) for note in notes]
 
 
 def _server(facts: ServerFacts) -> Iterator[str]:
@@ -122,7 +147,7 @@ def _server(facts: ServerFacts) -> Iterator[str]:
     if facts.wal_level != "logical":
         yield (
             f"the source has wal_level = {facts.wal_level}. Set it to logical and restart the source"
-            " (Bitnami: POSTGRESQL_WAL_LEVEL=logical; RDS: rds.logical_replication = 1)"
+            " (Bitnami: in postgresql.extendedConf; RDS: rds.logical_replication = 1)"
         )
     elif facts.replication_refusal:
         yield (
@@ -153,11 +178,10 @@ def _roles(facts: ServerFacts, declared: Declared, roles: Collection[str]) -> It
     used = {role for database in facts.databases.values() for role in database.used_roles}
     moving = {name: role for name, role in facts.roles.items() if name in roles and name != facts.user}
     for name, role in moving.items():
-        yield from _declared_role(name, role, declared.roles[name].member_of, {*used, *DATA_GROUPS})
-    if not any(role.can_login for name, role in facts.roles.items() if name in roles):
-        yield Finding(
-            f"none of the declared roles can log in to the source. Create the application's role; {OWN_ROLE}"
-        )
+        # An owner gets the administrator's objects, so it needs no membership in that role here.
+        is_owner = any(declared.databases[one].owner == name for one in facts.databases)
+        member_of = [*declared.roles[name].member_of, *([facts.user] if is_owner else [])]
+        yield from _declared_role(name, role, member_of, {*used, *DATA_GROUPS})
     writers = {role for database in facts.databases.values() for role in database.open_writers}
     yield from (Finding(OPEN_WRITER.format(role)) for role in sorted(writers))
 
@@ -250,5 +274,5 @@ def _exposed(tables: Sequence[tuple[str, bool]], owner: str) -> Iterator[Finding
         )
     if len(tables) > SHOWN:
         yield Finding(
-            f"the same holds for {len(tables) - SHOWN} more. To give everything to {owner}, {OWN_ROLE}"
+            f"the same holds for {len(tables) - SHOWN} more. To accept all, grant their owner to {owner} on the source"
         )

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 
+from ha.base.process import back_off_s
 from ha.databases.platform_passwords import fits_verifier
 from ha.move import state as states
 from ha.move.context import ERRORS, RESTORED, STEP_S, Context, Memory
@@ -15,8 +17,11 @@ from ha.move.state import State
 from ha.move.steps import reopen, run_step
 from ha.move.switch import Switch, drain
 
-__all__ = ["run_command"]
+__all__ = ["run_command", "switch_if_declared"]
 
+log = logging.getLogger("ha.move")
+RETRY_S, RETRY_MAX_S = 30.0, 600.0
+"""The back-off after a declared switch that has made clients wait, and then failed."""
 PAUSE_S = 10.0
 """The switch is given up when clients have waited for this long."""
 
@@ -34,6 +39,28 @@ def run_command(move: Context, action: str, *, disconnect: bool) -> str:
     if action == "switch":
         return _switch(move, disconnect=disconnect)
     return _compare(move) if action == "compare" else _stop_or_start(move, state, action)
+
+
+def switch_if_declared(move: Context) -> None:
+    """Switch if `move.switch` is set, the copy is ready, and no client would be locked out."""
+    memory = move.memory
+    is_following = move.state is not None and move.state.phase == "following"
+    if not (memory.switches and is_following) or move.why_not_ready() or memory.direct_clients:
+        memory.switch_error = ""
+        return
+    if time.monotonic() < memory.switch_at:
+        return
+    holds = memory.hold_count
+    try:
+        log.info("move: %s", _switch(move, disconnect=False))
+        memory.switch_error = ""
+    except ERRORS as error:
+        if brief(error) != memory.switch_error:
+            log.warning("move: cannot switch: %s", brief(error))
+        memory.switch_error = brief(error)
+        if memory.hold_count != holds:
+            memory.failed_holds += 1
+            memory.switch_at = time.monotonic() + back_off_s(memory.failed_holds, RETRY_S, RETRY_MAX_S)
 
 
 def _start_over(move: Context, state: State) -> str:
@@ -93,7 +120,7 @@ def _switch(move: Context, *, disconnect: bool) -> str:
     memory.final_comparison = Job(scope, compare)
     late = [address for address, now in states_now.items() if now != "target"]
     rest = f"; the pooler pods at {', '.join(late)} have not followed yet" if late else ""
-    return f"switched; PgBouncer held its clients for {held_s:.2f} s{rest}"
+    return f"switched; the pooler pods held their clients for {held_s:.2f} s{rest}"
 
 
 def _commit(
@@ -131,8 +158,8 @@ def _require_ready(move: Context, scope: Scope, *, disconnect: bool) -> list[str
         raise MoveError(f"not ready: {why}")
     if memory.direct_clients and not disconnect:
         raise MoveError(
-            f"these clients bypass PgBouncer and would be locked out: {', '.join(memory.direct_clients)}."
-            " Point them at port 6432 here, or add --disconnect"
+            f"these clients bypass the pooler pods and would be locked out: {', '.join(memory.direct_clients)}."
+            " Point them here, or add --disconnect"
         )
     verifiers = dict(move.target.admin(scope).rows("SELECT rolname, rolpassword FROM pg_authid"))
     groups = {name for name, one in move.platform.declared().roles.items() if not one.login}

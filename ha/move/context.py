@@ -61,6 +61,12 @@ class Memory:
     restarted_because: str = ""
     failures: int = 0
     retry_at: float = 0.0
+    hold_count: int = 0
+    switches: bool = False
+    """Whether the settings ask for the switch. The next three are about the failed attempts that this has caused."""
+    switch_error: str = ""
+    failed_holds: int = 0
+    switch_at: float = 0.0
 
 
 class Context:
@@ -162,8 +168,9 @@ class Context:
             replica.cancel()
 
     def hold(self, holds: bool) -> None:
-        """Set whether the route tells PgBouncer to hold its clients."""
+        """Set whether the route tells the pooler pods to hold their clients."""
         self.memory.holds = holds
+        self.memory.hold_count += holds
 
     def why_not_ready(self) -> str:
         """Return why the switch is not possible now, or ""."""

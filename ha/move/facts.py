@@ -14,7 +14,7 @@ from ha.move.catalog import RELATIONS
 from ha.move.checks import DatabaseFacts, RoleFacts, ServerFacts
 from ha.move.scope import Scope, Session, brief
 from ha.move.source import Source
-from ha.move.source_fence import ADMINISTRATOR, open_writers
+from ha.move.source_fence import ADMINISTRATOR, open_writers, other_writers
 from ha.move.target import Target
 from ha.move.traps import TRAPS
 
@@ -26,7 +26,12 @@ SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size') <
         current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication)),
     pg_has_role('pg_read_all_stats', 'USAGE') AND pg_has_role('pg_signal_backend', 'USAGE'),
     current_setting('synchronous_standby_names'),
-    EXISTS (SELECT FROM pg_settings WHERE name = 'data_directory' AND setting ~ '^/bitnami/')
+    EXISTS (SELECT FROM pg_settings WHERE name = 'data_directory' AND setting ~ '^/bitnami/'),
+    current_setting('ssl')::boolean
+"""
+OTHER_DATABASES = """
+SELECT datname FROM pg_database WHERE NOT datistemplate AND datname <> ALL (%s)
+AND datname !~ '^(postgres|repmgr|rdsadmin|cloudsqladmin)$' ORDER BY 1
 """
 ROLES = """
 SELECT rolname, rolcanlogin, rolsuper,
@@ -86,7 +91,9 @@ def collect(
     """Return the facts. `logins` has each moving role's password, and a database on the source that it may use."""
     first = next(iter(databases.values()))
     admin = source.admin(scope, first)
-    [(wal_level, limits_slots, free_slots, sees_sessions, standby_names, is_bitnami)] = admin.rows(SERVER)
+    [(wal_level, limits_slots, free_slots, sees_sessions, standby_names, is_bitnami, has_tls)] = admin.rows(
+        SERVER
+    )
     [(target_major, target_workers)] = target.admin(scope).rows(TARGET)
     roles = _roles(admin, target.admin(scope), databases.values())
     for name, (password, database) in logins.items():
@@ -114,6 +121,8 @@ def collect(
         target_workers,
         standby_names,
         is_bitnami,
+        admin.column(OTHER_DATABASES, (list(databases.values()),)),
+        [ours for ours, theirs in databases.items() if has_tls and ours != theirs],
     )
 
 
@@ -172,6 +181,10 @@ def _database(there: Session, here: Session, roles: Collection[str], owner: str)
         [
             *([] if old_owner == owner else [f"its owner is {owner} here, and {old_owner} on the source"]),
             *privileges.notes(ownership, roles, owner),
+            *(
+                f"the switch cannot lock out {one}, so it must have ended by then"
+                for one in other_writers(there, there.column("SHOW application_name")[0], roles)
+            ),
             *(f"the extension {one}" for one in versions),
         ],
     )

@@ -8,7 +8,7 @@ import time
 from typing import Any
 
 from ha.move import state as states
-from ha.move.commands import run_command
+from ha.move.commands import run_command, switch_if_declared
 from ha.move.context import ERRORS, STEP_S, Context
 from ha.move.scope import MoveError, Scope, brief
 from ha.move.steps import run_step
@@ -32,6 +32,7 @@ class Mover:
         with self._lock:
             if not self._move.is_primary():
                 return IDLE_S
+            self._move.memory.switches = self._move.platform.declared().switches
             try:
                 with Scope(STEP_S, shares=True) as scope:
                     before = self._move.load()
@@ -41,6 +42,7 @@ class Mover:
                     log.warning("move: %s", brief(error))
                 self._move.memory.blockers = [brief(error)]
                 return WATCH_S
+            switch_if_declared(self._move)
             if self._move.state != before:
                 return 0.0
             return WATCH_S if self._move.memory.replica or self._move.memory.final_comparison else CHECK_S
@@ -52,6 +54,12 @@ class Mover:
         if not self._move.is_known or epoch is None or epoch != memory.epoch:
             return None
         return states.route(state, memory.lineage, self._move.config["port"], hold=memory.holds)
+
+    @property
+    def is_switched(self) -> bool:
+        """Whether the databases of the settings have been switched, and not only those of an earlier move."""
+        state = self._move.state
+        return bool(state and state.phase == "switched" and state.databases == self._move.config["databases"])
 
     def status(self) -> dict[str, Any]:
         """Return the report that `ha move` prints."""
@@ -67,7 +75,8 @@ class Mover:
             "tables": sum(len(one.tables) for one in replica.databases) if replica else 0,
             "differences": replica and replica.differences,
             "ready": bool(state and state.phase == "following" and not self._move.why_not_ready()),
-            "blockers": memory.blockers,
+            "switch_declared": memory.switches,
+            "blockers": [*memory.blockers, *filter(None, [memory.switch_error])],
             "notes": list(dict.fromkeys([*memory.notes, *(replica.notes if replica else ())])),
             "direct_clients": memory.direct_clients,
             "restarted_because": memory.restarted_because,

@@ -26,6 +26,7 @@ __all__ = [
     "OLDEST",
     "VALUE_FORMATS",
     "Source",
+    "create_owner",
     "create_reader",
     "for_program",
     "locate",
@@ -188,6 +189,13 @@ def _addresses(host: str) -> list[str]:
         family = min(one[0] for one in found)
         return [one[4][0] for one in found if one[0] == family]
     return []
+
+
+def create_owner(admin: Session, source: Source, role: str, password: str) -> None:
+    """Create a login with the administrator's rights on its objects, which the switch can lock out."""
+    verifier = encrypt_password(password, role, admin.connection, "scram-sha-256")
+    statement = f"CREATE ROLE {quoted(role)} LOGIN IN ROLE {quoted(source.user)}"
+    admin.rows(f"{statement} PASSWORD %s", (verifier,))
 
 
 def create_reader(scope: Scope, source: Source, databases: Collection[str]) -> str:

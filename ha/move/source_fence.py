@@ -14,6 +14,7 @@ from ha.move.scope import MoveError, Scope, Session, quoted
 __all__ = [
     "ADMINISTRATOR",
     "OPEN_WRITER",
+    "await_logins",
     "await_standbys",
     "close",
     "direct_clients",
@@ -25,6 +26,8 @@ __all__ = [
 ]
 
 WAIT_S = 5.0
+GRACE_S = 1.0
+"""How long the switch waits for logins, and then for open transactions, before it cuts them off."""
 STARTING = """
 SELECT pid FROM pg_locks WHERE locktype = 'virtualxid' AND pid IS NOT NULL
 EXCEPT SELECT pid FROM pg_stat_activity WHERE usesysid IS NOT NULL OR backend_type <> 'client backend'
@@ -32,6 +35,10 @@ EXCEPT SELECT pid FROM pg_stat_activity WHERE usesysid IS NOT NULL OR backend_ty
 """Backends that are logging in. They may have passed the check for LOGIN, but are not listed under their role yet."""
 TERMINATE = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY (%s) AND datname = ANY (%s)
+"""
+TERMINATE_IDLE = """
+SELECT CASE WHEN state = 'idle' THEN pg_terminate_backend(pid) END FROM pg_stat_activity
+WHERE usename = ANY (%s) AND datname = ANY (%s)
 """
 STANDBYS_BEHIND = """
 SELECT application_name FROM pg_stat_replication WHERE replay_lsn IS NOT NULL AND flush_lsn < %s::pg_lsn
@@ -80,6 +87,12 @@ def login_roles(admin: Session, roles: Collection[str]) -> list[str]:
     return admin.column(query, (list(roles),))
 
 
+def await_logins(scope: Scope, admin: Session) -> None:
+    """Give the logins that began before the hold a moment to finish, because `close` would make them fail."""
+    starting = set(admin.column(STARTING))
+    scope.wait(lambda: not starting or not starting.intersection(admin.column(STARTING)), GRACE_S)
+
+
 def close(admin: Session, roles: Collection[str], databases: Collection[str]) -> None:
     """Refuse new sessions of the roles, in one transaction."""
     statements = [f"ALTER ROLE {quoted(role)} NOLOGIN" for role in roles]
@@ -90,8 +103,9 @@ def close(admin: Session, roles: Collection[str], databases: Collection[str]) ->
 
 
 def terminate(scope: Scope, admin: Session, roles: Collection[str], databases: Collection[str]) -> None:
-    """Terminate the closed roles' sessions, and wait until they have exited. Raises MoveError."""
+    """Terminate the closed roles' sessions, between transactions if possible, and wait for them. Raises MoveError."""
     starting = set(admin.column(STARTING))
+    scope.wait(lambda: not admin.rows(TERMINATE_IDLE, (list(roles), list(databases))), GRACE_S)
 
     def is_quiet() -> bool:
         if starting:

@@ -15,7 +15,7 @@ from ha.move.checks import findings, is_same_locale
 from ha.move.context import RESTORED, Context, Memory
 from ha.move.replica import Replica
 from ha.move.scope import MoveError, Scope, quoted
-from ha.move.source import Source, remove_objects
+from ha.move.source import Source, create_owner, remove_objects
 from ha.move.state import State
 from ha.move.target import SUBSCRIBER
 
@@ -86,15 +86,27 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
     replica, logins = Replica(scope, source, move.target, state, move.announce), move.logins(state)
     owners = {name: declared.databases[name].owner for name in state.databases}
     seen = facts.collect(scope, source, move.target, state.databases, owners, logins, move.settings.volume)
-    found = findings(
-        seen, declared, logins, allow_unlimited_slot=move.config.get("allow_unlimited_slot", False)
-    )
+    missing = sorted(set(owners.values()) - seen.roles.keys()) if move.config.get("create_owner") else []
+    is_waived = move.config.get("allow_unlimited_slot", False)
+    found = findings(seen, declared, logins, allow_unlimited_slot=is_waived, creates_owner=bool(missing))
     memory.notes = [one.text for one in found if not one.blocks]
     if (blockers := [one.text for one in found if one.blocks]) or time.monotonic() < memory.retry_at:
         return blockers
+    if missing:
+        return _create_owners(scope, source, {role: logins[role] for role in missing})
     move.save(replace(state, phase="copying", copies=state.copies + 1, is_loaded=True, is_published=True))
     replica.start(scope, owners)
     memory.replica = replica
+    return []
+
+
+def _create_owners(scope: Scope, source: Source, logins: dict[str, tuple[str, str]]) -> list[str]:
+    """Create these roles on the source. The next step checks again, and then starts the copy."""
+    for role, (password, database) in logins.items():
+        if not password:
+            return [f"waiting for the password of the role {role}; see `ha status`"]
+        create_owner(source.admin(scope, database), source, role, password)
+        log.info("move: created the role %s on the source, as a member of %s", role, source.user)
     return []
 
 

@@ -1,8 +1,8 @@
 """The steps of the switch up to its commit point, and the exact comparison afterwards.
 
-The order keeps every acknowledged write: PgBouncer holds its clients, the source is closed, and a last mark shows that
-all its commits have arrived. The mover then opens the target in one synchronous commit. Before that commit, any failure
-is undone by reopening the source.
+The order keeps every acknowledged write: the pooler pods hold their clients, the source is closed, and a mark shows
+that all its commits have arrived. The mover then opens the target in one synchronous commit. Before that commit, any
+failure is undone by reopening the source.
 """
 
 from __future__ import annotations
@@ -105,6 +105,7 @@ class Switch:
 
     def freeze_source(self, closed: Collection[str]) -> None:
         """Close the source, and return when the target has all of its rows and sequences. Raises MoveError."""
+        source_fence.await_logins(self._scope, self._admin)
         source_fence.close(self._admin, closed, self._databases)
         self._announce("source closed")
         source_fence.terminate(self._scope, self._admin, closed, self._databases)

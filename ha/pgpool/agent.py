@@ -153,12 +153,12 @@ class Agent:
         pool = self.pool
         if self._settings.move is None or pool.pooled is None:
             return []
-        from ha.pgpool.move_route import MoveRoute
+        from ha.pgpool.move_route import MoveRoute, RelayProcess
 
         def primary() -> str | None:
             return truth.address if (truth := pool.facts.truth) else None
 
-        route = MoveRoute(self._settings, pool.pooled, primary, lambda: self.logins.passwords)
+        route = MoveRoute(self._settings, pool.pooled, primary, lambda: self.logins.passwords, RelayProcess())
         PeriodicTask("move", 0.5, route.poll).start()
         return [Route("POST", "/move", route.update, self.logins.reads)]
 

@@ -1,4 +1,4 @@
-"""During a move (ha/move/), send PgBouncer's clients of the moving databases to the source until the switch.
+"""During a move (ha/move/), lead the clients of PgBouncer and of the relay to the source until the switch.
 
 The primary's agent decides on the route. An outdated route causes errors but loses no write, because the applications'
 roles can log in on only one side.
@@ -6,22 +6,28 @@ roles can log in on only one side.
 
 from __future__ import annotations
 
+import json
 import logging
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
+from dataclasses import asdict
 from http import HTTPStatus
 from typing import Any
 
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.net.http import Answer, RequestError, call
+from ha.pgpool.move_relay import Destination
 from ha.pgpool.pgbouncer_control import PooledPort
 from ha.pgpool.pgbouncer_process import Redirects
 
-__all__ = ["MoveRoute", "next_redirects"]
+__all__ = ["MoveRoute", "RelayProcess", "destination", "next_redirects"]
 
 log = logging.getLogger("ha.pooled")
+RELAY_PORT = 5434
 REQUEST_S, DRAIN_S = 1.0, 0.5
 MAX_HOLD_S = 25.0
 """A hold pauses all databases, so it ends after this time even if no primary releases it."""
@@ -39,6 +45,47 @@ def next_redirects(before: Redirects, route: Mapping[str, Any], passwords: Mappi
     )
 
 
+def destination(
+    route: Mapping[str, Any] | None, pgpool_port: int, sslmode: str, *, hold: bool
+) -> Destination:
+    """Return where the relay leads. Before a move has begun that is pgpool, but not for the source's own clients."""
+    if route is None or hold:
+        return Destination()
+    if "databases" not in route:
+        return Destination("127.0.0.1", pgpool_port, takes_forwarded=bool(route.get("switched")))
+    others = {ours: theirs for ours, theirs in route["databases"].items() if ours != theirs}
+    return Destination(
+        route["address"], int(route["port"]), others, sslmode == "require", takes_forwarded=True
+    )
+
+
+class RelayProcess:
+    """Runs move_relay.py. In a process of its own, its sessions take neither the agent's time nor its descriptors."""
+
+    def __init__(self, port: int = RELAY_PORT) -> None:
+        self._port = port
+        self._child: subprocess.Popen[bytes] | None = None
+        self._sent: Destination | None = None
+
+    def lead_to(self, to: Destination) -> None:
+        """Set the destination, and start the relay if it is not running. Raises OSError."""
+        if self._child is None or self._child.poll() is not None:
+            self.stop()
+            command = [sys.executable, "-m", "ha.pgpool.move_relay", str(self._port)]
+            self._child, self._sent = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0), None
+            log.info("the relay of the move started, pid %d", self._child.pid)
+        if to != self._sent and self._child.stdin:
+            self._child.stdin.write(f"{json.dumps(asdict(to))}\n".encode())
+            self._sent = to
+
+    def stop(self) -> None:
+        """Stop the relay, which closes its sessions."""
+        if self._child is not None:
+            self._child.kill()
+            self._child.communicate()
+        self._child = None
+
+
 class MoveRoute:
     """Follows the primary's route. `primary` returns its address, and `passwords` those of the declared roles."""
 
@@ -48,9 +95,10 @@ class MoveRoute:
         pooled: PooledPort,
         primary: Callable[[], str | None],
         passwords: Callable[[], Mapping[str, str]],
+        relay: RelayProcess | None = None,
     ) -> None:
         self._settings, self._pooled, self._primary, self._passwords = settings, pooled, primary, passwords
-        self._lock = threading.Lock()
+        self._relay, self._lock = relay, threading.Lock()
         self._route: Mapping[str, Any] | None = None
         self._held_since: float | None = None
 
@@ -59,14 +107,15 @@ class MoveRoute:
         with self._lock:
             fetched = self._fetch()
             route = self._route = self._route if fetched is None else fetched
-            if route is None:
-                return
             now = time.monotonic()
-            self._held_since = (self._held_since or now) if route.get("hold") else None
-            redirects = next_redirects(self._pooled.pgbouncer.redirects, route, self._passwords())
-            self._pooled.redirect(
-                redirects, hold=self._held_since is not None and now - self._held_since < MAX_HOLD_S
-            )
+            self._held_since = (self._held_since or now) if route and route.get("hold") else None
+            hold = self._held_since is not None and now - self._held_since < MAX_HOLD_S
+            if self._relay:
+                sslmode = (self._settings.move or {}).get("sslmode", "")
+                self._relay.lead_to(destination(route, self._settings.port, sslmode, hold=hold))
+            if route is not None:
+                redirects = next_redirects(self._pooled.pgbouncer.redirects, route, self._passwords())
+                self._pooled.redirect(redirects, hold=hold)
 
     def update(self, _: Any) -> Answer:
         """Handle POST /move. The caller cannot choose the route, so the read token suffices."""
@@ -79,7 +128,7 @@ class MoveRoute:
                 return Answer(200, {"state": "held" if is_quiet else "busy"})
         except (OSError, CommandFailed) as error:
             return Answer(503, str(error))
-        return Answer(200, {"state": "source" if self._route else "target"})
+        return Answer(200, {"state": "source" if "databases" in (self._route or {}) else "target"})
 
     def _fetch(self) -> Mapping[str, Any] | None:
         if (primary := self._primary()) is None:

@@ -132,6 +132,7 @@ def read_at_start(settings: Settings, component: str, resources: Resources | Non
     at_start = {key: value for key, value in ha_json(settings).items() if key not in reloaded}
     if backup := at_start.get("backup"):
         at_start["backup"] = {key: value for key, value in backup.items() if key not in BACKUP_SCHEDULE}
+    at_start.get("move", {}).pop("switch", None)
     files = {"ha.json": json.dumps(at_start, indent=2) + "\n"}
     needs_restart = parameters.read_at_start(settings.postgres.parameters) if component == "postgres" else {}
     if component == "postgres":

@@ -25,11 +25,12 @@ from synth.constructs import (
     todo,
 )
 from synth.constructs.metadata import object_metadata
+from synth.constructs.move_forwarder import forwarder_selector
 from synth.constructs.values import int_or_string
 from synth.settings import Settings
 from synth.settings.monitoring import EXPORTER
 from synth.settings.network import is_range
-from synth.settings.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT
+from synth.settings.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT, RELAY_PORT
 
 __all__ = ["add_network_policies"]
 
@@ -85,6 +86,8 @@ def _ingress_rules(settings: Settings) -> dict[str, list[Rule]]:
         for name in network.copies
         for pods in (_pods(settings, *archivers), of_any_name)
     ]
+    relay = [RELAY_PORT] if settings.move.source else []
+    forwarders = k8s.NetworkPolicyPeer(pod_selector=forwarder_selector(settings))
     return {
         postgres.NAME: [
             ([PORT], [_platform_pods(settings, *agents, EXPORTER), *clients]),
@@ -93,13 +96,14 @@ def _ingress_rules(settings: Settings) -> dict[str, list[Rule]]:
         pgpool.NAME: [
             # The instances are clients too, when a foreign table or a subscription points at another database.
             (
-                [PORT, READ_PORT, POOLED_PORT],
+                [PORT, READ_PORT, POOLED_PORT, *relay],
                 [
                     _platform_pods(settings, *agents, todo.NAME, todo.MIGRATION),
                     *clients,
                     *_configured_peers(settings.pgpool.visible_ranges),
                 ],
             ),
+            (relay, [forwarders] if settings.move.service_selector else []),
             ([AGENT_PORT], [_platform_pods(settings, *agents, todo.NAME), *monitoring]),
         ],
         backup_config.NAME: [([backup_config.PORT], [_platform_pods(settings, *archivers), *copies])],

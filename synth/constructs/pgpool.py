@@ -10,6 +10,7 @@ from synth.constructs.agent_pod import agent_pod
 from synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
 from synth.constructs.headless_service import add_headless_service
 from synth.constructs.metadata import object_metadata, selector, selector_labels
+from synth.constructs.move_forwarder import add_move_forwarder
 from synth.constructs.parts import as_usage_error
 from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
 from synth.constructs.pooler_services import (
@@ -22,7 +23,7 @@ from synth.constructs.rbac import add_agent_service_account
 from synth.constructs.scheduling import anti_affinity, beside, node_spread, zone_spread
 from synth.constructs.values import named_port
 from synth.settings import Settings
-from synth.settings.ports import POOL_PORTS, PORT
+from synth.settings.ports import POOL_PORTS, PORT, RELAY_PORT
 
 __all__ = ["READ_ONLY_SERVICE", "SECRET_KEYS", "add_pgpool"]
 
@@ -56,7 +57,9 @@ def add_pgpool(chart: Construct, settings: Settings) -> None:
         chart,
         "writing",
         metadata=object_metadata(settings, READ_WRITE_SERVICE, NAME),
-        spec=_client_service(settings, _client_ports(), settings.pgpool.cluster_ip),
+        spec=_client_service(
+            settings, [*_client_ports(), *_relay_port(settings)], settings.pgpool.cluster_ip
+        ),
     )
     k8s.KubeService(
         chart,
@@ -67,6 +70,7 @@ def add_pgpool(chart: Construct, settings: Settings) -> None:
     _add_external_service(chart, settings)
     if settings.pgpool.extra_service:
         _add_extra_service(chart, settings)
+    add_move_forwarder(chart, settings)
     # Pooler pods hold no data, so an unhealthy one must never block a drain.
     add_pod_disruption_budget(chart, settings, NAME, "AlwaysAllow")
     k8s.KubeDeployment(chart, "pools", metadata=object_metadata(settings, NAME), spec=_deployment(settings))
@@ -88,6 +92,9 @@ def _add_extra_service(chart: Construct, settings: Settings) -> None:
     """Add the read-write Service once more, under the user's name for it. Raises UsageError."""
     with as_usage_error():
         check_extra_service(settings)
+    if settings.move.service_selector:
+        # The source's chart still has this Service, and the forwarder pods are in it.
+        return
     name, meta = settings.pgpool.extra_service, object_metadata(settings, NAME)
     meta = k8s.ObjectMeta(
         name=name, namespace=meta.namespace, labels=meta.labels, annotations=meta.annotations
@@ -100,6 +107,20 @@ def _client_ports() -> list[k8s.ServicePort]:
         k8s.ServicePort(name=name, port=POOL_PORTS[name], target_port=named_port(name))
         for name in ("postgres", "read", "pooled")
     ]
+
+
+def _relay_port(settings: Settings) -> list[k8s.ServicePort]:
+    return [k8s.ServicePort(name="move", port=RELAY_PORT)] if settings.move.source else []
+
+
+def _container_ports(settings: Settings) -> dict[str, int]:
+    """Return the named ports. While all databases move, the Services' port 5432 leads to the relay.
+
+    The relay cannot sort sessions by database, because TLS hides the name.
+    """
+    move = settings.move
+    is_relayed = move.source and move.moving(settings.databases).keys() == settings.databases.keys()
+    return POOL_PORTS | ({"postgres": RELAY_PORT} if is_relayed and not settings.todo.enabled else {})
 
 
 def _read_only_service(settings: Settings) -> k8s.ServiceSpec:
@@ -160,7 +181,7 @@ def _deployment(settings: Settings) -> k8s.DeploymentSpec:
             settings.pgpool.resources,
             secret_keys=SECRET_KEYS,
             optional_keys=(*todo.keys(settings), *rotation_keys.keys(["monitor"], ["read-token"])),
-            ports=POOL_PORTS,
+            ports=_container_ports(settings),
             run="/run/pgpool",
             shm_size="64Mi",
             unready_after_s=UNREADY_AFTER_S,

@@ -32,6 +32,10 @@ def check_extra_service(settings: Settings) -> None:
         hosts = settings.move.ha_json(settings.databases)["move"]["hosts"]
         is_source = any(full.startswith(f"{host.lower().rstrip('.')}.") for host in hosts)
         require(not is_source, setting, f"is {name!r}, which move.from still uses; set it after the move")
+        releases = settings.move.release_names(settings.namespace, settings.cluster_domain)
+        why = f"is {name!r}, which the release in move.from owns; set move.service_selector, or set it after the move"
+        is_taken = name in {f"{one}-pgpool" for one in releases}
+        require(bool(settings.move.service_selector) or not is_taken, setting, why)
 
 
 def fixed_addresses(settings: Settings) -> dict[str, str]:

@@ -150,6 +150,10 @@ class Settings:
         validate_databases(self.all_databases, self.roles, self.postgres.packages, self.postgres.version)
         require_reachable(self.network, self.pgpool, self.monitoring)
         self.move.check(self.databases, self.logins, self.tls.mode)
+        restore = self.restore
+        self.move.check_restore(
+            is_restored=restore.is_requested or restore.run_jobs or restore.purpose == "copy"
+        )
         self.move.check_hosts(self.named, self.namespace, self.cluster_domain)
         for part, replicas in {"pgpool": self.pgpool.replicas, "todo": self.todo.replicas}.items():
             why = "is 1; choose at least 2, so that one can fail, unless postgres.nodes is 1"

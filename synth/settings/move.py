@@ -10,7 +10,8 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator, Field, Strict
 
 from synth.settings.databases import DatabaseName, Login
-from synth.settings.value_types import Text, group, name, require
+from synth.settings.pods import LabelValue
+from synth.settings.value_types import Flag, LabelName, Text, group, name, require
 
 __all__ = ["Move", "MoveSetting"]
 
@@ -25,6 +26,10 @@ OWN_SERVICES = (
     "pgpool-external",
 )
 HOST = r"[A-Za-z0-9:]([-A-Za-z0-9_.:]{0,252})"
+CHART_HOST = re.compile(
+    r"(?:[^.]+-postgresql-\d+\.)?(?P<prefix>[^.]+)-postgresql(?:-headless)?(?P<domain>\..*|)"
+)
+"""A Service of the PostgreSQL pods of Bitnami's chart, or one pod behind it."""
 KEYWORDS = {
     "host": (re.compile(rf"{HOST}(,{HOST})*"), "host names or IP addresses, separated by commas"),
     "port": (re.compile(r"[1-9][0-9]{0,4}"), "one port number"),
@@ -55,7 +60,9 @@ class Move:
     Setting it starts the move.
     """
     secret: Annotated[str, name("a Secret", optional=True)] = ""
-    """Name of a Secret whose key `password` is that user's password."""
+    """Name of the Secret with that user's password."""
+    secret_key: Annotated[str, Text(re.compile(r"[-._a-zA-Z0-9]{1,253}"), "a key of a Secret")] = "password"
+    """The key of that password."""
     databases: dict[DatabaseName, SourceDatabase] = field(default_factory=dict)
     """The databases to move, each with its name on the source: `{shop: postgres}`.
     If empty, all of `databases` move under their own names.
@@ -65,12 +72,30 @@ class Move:
     The source's disk then fills up if the move stalls.
     """
 
+    service_selector: dict[LabelName, LabelValue] = field(default_factory=dict)
+    """The selector of the Service through which applications reach the source. Pods with these labels lead it here.
+    While this is set, `pgpool.extra_service` is not generated.
+    """
+    create_owner: Flag = False
+    """For an application that logs in as that user: create the databases' owners on the source, as its members."""
+    switch: Flag = False
+    """Switch as soon as the copy is equal and no client bypasses the pooler pods. Setting it restarts no pod."""
+
     def __post_init__(self) -> None:
         if not self.source:
-            require(not (self.secret or self.databases), "from", f"is missing; write for example {EXAMPLE}")
+            is_used = (
+                self.secret or self.databases or self.service_selector or self.create_owner or self.switch
+            )
+            require(not is_used, "from", f"is missing; write for example {EXAMPLE}")
             return
         self._keywords()
-        require(bool(self.secret), "secret", "is missing; name a Secret whose key `password` is the source's")
+        require(bool(self.secret), "secret", "is missing; name the Secret with the source's password")
+        are_ours = self.service_selector.get("app.kubernetes.io/part-of", "").endswith("kube-flask")
+        require(
+            not are_ours,
+            "service_selector",
+            "has kube-flask's labels; copy the selector of the source's Service",
+        )
         is_unique = len(set(self.databases.values())) == len(self.databases)
         require(is_unique, "databases", "names one database of the source twice; remove one")
 
@@ -112,8 +137,26 @@ class Move:
                 " databases that move, or only others",
             )
 
+    def check_restore(self, *, is_restored: bool) -> None:
+        """Raise SettingsError if restored data could take over the Service of the applications."""
+        why = "is set together with `restore`, so a copy could get the applications' sessions; remove it"
+        require(not (self.service_selector and is_restored), "move.service_selector", why)
+
+    def release_names(self, namespace: str, cluster_domain: str) -> set[str]:
+        """Return the prefix of the source's objects, if it is a release of Bitnami's chart in this namespace."""
+        domains = ("", f".{namespace}", f".{namespace}.svc", f".{namespace}.svc.{cluster_domain}")
+        hosts = self._keywords()["host"].lower().split(",") if self.source else []
+        matches = (CHART_HOST.fullmatch(host.rstrip(".")) for host in hosts)
+        return {one["prefix"] for one in matches if one and one["domain"] in domains}
+
     def check_hosts(self, named: Callable[[str], str], namespace: str, cluster_domain: str) -> None:
-        """Raise SettingsError if a host is one of this deployment's Services, or a pod behind one."""
+        """Raise SettingsError if these manifests would replace a Service of the source."""
+        require(
+            named("pgpool") not in {f"{one}-pgpool" for one in self.release_names(namespace, cluster_domain)},
+            "name",
+            f"would generate the Service and Deployment {named('pgpool')}, which the release in move.from owns;"
+            " remove or change it, and keep that host name with pgpool.extra_service",
+        )
         domains = ("", namespace, f"{namespace}.svc", f"{namespace}.svc.{cluster_domain}")
         for host in self._keywords()["host"].lower().split(",") if self.source else ():
             for service in map(named, OWN_SERVICES):
@@ -138,8 +181,11 @@ class Move:
             "user": found["user"],
         }
         more: dict[str, Any] = {"sslmode": found.get("sslmode", "prefer"), "secret": self.secret}
-        if self.allow_unlimited_slot:
-            more["allow_unlimited_slot"] = True
+        if self.secret_key != Move.secret_key:
+            more["secret_key"] = self.secret_key
+        more |= {
+            flag: True for flag in ("allow_unlimited_slot", "create_owner", "switch") if getattr(self, flag)
+        }
         return {"move": source | more | {"databases": self.moving(declared)}}
 
 

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
+from ha.databases.declared import Declared
+from ha.pgpool.move_route import RELAY_PORT
 from synth.settings.load import UsageError, load
-from synth.tests.platform import ha_json
+from synth.settings.value_types import SettingsError
+from synth.tests.platform import Platform, ha_json
 
 SOURCE = "move.from=host=old.web,192.0.2.1 user=postgres"
 VALID = ("databases.shop=", SOURCE, "move.secret=old")
+SELECTOR = "move.service_selector.app=old"
 
 
 def test_only_a_move_adds_its_key_to_ha_json() -> None:
@@ -41,6 +47,9 @@ def test_databases_can_be_chosen_and_renamed() -> None:
         ([*VALID, "move.from=host=/tmp user=postgres"], "invalid host"),
         ([*VALID, "move.databases.blog=blog"], "is not listed in `databases`"),
         ([*VALID, "databases.blog=", "move.databases.blog=a", "move.databases.shop=a"], "twice"),
+        (["move.switch=true"], "move.from is missing"),
+        ([*VALID, "move.secret_key=a/b"], "a key of a Secret"),
+        ([*VALID, SELECTOR, "restore.run_jobs=true"], "a copy could get"),
         ([*VALID, "tls.mode=require"], "needs tls.mode: prefer"),
         ([*VALID, "roles.report="], "includes todo"),
         ([*VALID, "tls.mode=disable", f"{SOURCE} sslmode=require"], "would not encrypt"),
@@ -76,3 +85,49 @@ def test_a_similar_host_is_accepted(host: str) -> None:
 
 def test_the_slot_limit_can_be_waived() -> None:
     assert ha_json(load(sets=[*VALID, "move.allow_unlimited_slot=true"]))["move"]["allow_unlimited_slot"]
+
+
+def test_the_declared_switch_reaches_the_agents_and_restarts_no_pod() -> None:
+    from synth.constructs import agent_config
+
+    before, after = load(sets=VALID), load(sets=[*VALID, "move.switch=true"])
+    assert [Declared.parse(agent_config.data(one)).switches for one in (before, after)] == [False, True]
+    for component in ("postgres", "pgpool"):
+        assert agent_config.read_at_start(before, component) == agent_config.read_at_start(after, component)
+
+
+@pytest.mark.parametrize(
+    "host", ["old-postgresql-headless.db.svc", "old-postgresql-0.old-postgresql-headless"]
+)
+def test_the_names_of_the_running_chart_are_refused(host: str) -> None:
+    from synth.constructs.pooler_services import check_extra_service
+
+    sets = [*VALID, "namespace=db", f"move.from=host={host} user=postgres"]
+    with pytest.raises(UsageError, match="Deployment old-pgpool"):
+        load(sets=[*sets, "name=old"])
+    with pytest.raises(SettingsError, match=r"move\.service_selector"):
+        check_extra_service(load(sets=[*sets, "pgpool.extra_service=old-pgpool"]))
+
+
+def test_the_chart_of_another_namespace_may_have_our_name() -> None:
+    assert load(sets=[*VALID, "name=old", "move.from=host=old-postgresql-headless.web user=postgres"]).name
+
+
+@pytest.mark.full
+def test_the_forwarder_joins_the_old_service_in_place_of_the_extra_service(tmp_path: Path) -> None:
+    more = "todo.enabled=false", "pgpool.extra_service=old-pgpool", "network.policies=all", SELECTOR
+    made = Platform.written(load(sets=[*VALID, *more]), tmp_path / "out")
+    assert "old-pgpool" not in [one["metadata"]["name"] for one in made.docs]
+    [forwarder] = [one for one in made.pods if one.labels.get("app") == "old"]
+    assert forwarder.container["ports"] == [{"name": "postgresql", "containerPort": 5432}]
+    assert not forwarder.spec["automountServiceAccountToken"]
+    assert forwarder.container["args"][-1] == str(RELAY_PORT)
+    assert RELAY_PORT in [one["port"] for one in made.one("Service", "pgpool-rw")["spec"]["ports"]]
+    pooler = made.one("Deployment", "pgpool")["spec"]["template"]["spec"]["containers"][0]
+    assert {"name": "postgres", "containerPort": RELAY_PORT} in pooler["ports"]
+    admitted = [
+        rule["ports"]
+        for rule in made.one("NetworkPolicy", "kube-flask-pgpool")["spec"]["ingress"]
+        if {"podSelector": forwarder.owner["spec"]["selector"]} in rule["from"]
+    ]
+    assert admitted == [[{"port": RELAY_PORT, "protocol": "TCP"}]]

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import atexit
 import os
-import re
 import shutil
 import signal
 import socket
@@ -34,7 +33,6 @@ USER = "postgres" if os.getuid() == 0 else None
 ADMIN_PASSWORD = "the source's: \\secret"
 PASSWORDS = {"shop": "of shop", "report": "of report"}
 WITHIN_S, TICK_S = 60, 0.05
-PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "move.md"
 PARAMETERS = """
 listen_addresses = '127.0.0.1'
 wal_level = logical
@@ -123,13 +121,6 @@ def refusal(attempt: Callable[[], object]) -> str:
     except psycopg2.Error as error:
         return str(error)
     return ""
-
-
-def own_role_statements() -> list[str]:
-    """Return the manual's SQL for an application that logs in as postgres."""
-    section = PAGE.read_text().partition("## If the application logs in as postgres")[2]
-    [script] = re.findall("```sql\n(.*?)```", section, re.DOTALL)[:1]
-    return script.replace("choose one", PASSWORDS["shop"]).split("\n", 2)
 
 
 def until(condition: Callable[[], object]) -> None:

@@ -69,7 +69,7 @@ def test_only_a_recent_failover_of_the_source_closes_it_again(timeline, now, clo
     [
         ({"major": 12}, "needs 13 to 17", True),
         ({"major": 18}, "needs 13 to 17", True),
-        ({"wal_level": "replica"}, "POSTGRESQL_WAL_LEVEL=logical", True),
+        ({"wal_level": "replica"}, "postgresql.extendedConf", True),
         ({"limits_slots": False}, "max_slot_wal_keep_size", True),
         ({"synchronous_standby_names": '1 ("*")'}, "in place of a standby", True),
         ({"free_slots": 0}, "max_replication_slots", True),
@@ -86,7 +86,9 @@ def test_only_a_recent_failover_of_the_source_closes_it_again(timeline, now, clo
         ({"roles": {"shop": RoleFacts(other_databases=["blog"])}}, "out of these databases", False),
         ({"roles": {"shop": RoleFacts(attributes=["BYPASSRLS"])}}, "ALTER ROLE shop BYPASSRLS", False),
         ({"roles": {"shop": RoleFacts(inherits_only_here=["report"])}}, "WITH INHERIT FALSE", True),
-        ({"roles": {}}, "If the application logs in as postgres", True),
+        ({"roles": {}}, "move.create_owner", True),
+        ({"other_databases": ["blog"]}, "blog does not move", False),
+        ({"renamed_with_tls": ["shop"]}, "only without TLS", False),
         ({"is_bitnami": True}, "probes", False),
         ({"databases": {"shop": DatabaseFacts(open_writers=["job"])}}, "could still write", True),
         (

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from ha.move.state import State
-from ha.move.tests.servers import PASSWORDS, own_role_statements, rows
+from ha.move.tests.servers import PASSWORDS, rows
 from ha.move.tests.test_move_with_servers import LEDGER, LEFTOVERS, ids
 
 pytestmark = pytest.mark.full
@@ -15,7 +15,7 @@ NAME = "kube_flask_move_0a1b2c3d"
 MARKS = f"CREATE SCHEMA {NAME}; CREATE TABLE {NAME}.mark (one boolean PRIMARY KEY, at_ms bigint NOT NULL)"
 
 
-def test_the_manuals_sql_prepares_an_application_that_logs_in_as_postgres(move):
+def test_an_application_that_logs_in_as_postgres_gets_an_ordinary_owner(move):
     move.source.sql("DROP DATABASE shop", "postgres")
     move.source.sql(
         """DROP ROLE shop, report; CREATE EXTENSION pg_trgm; CREATE SCHEMA app; CREATE TYPE app.mood AS ENUM ('ok');
@@ -27,14 +27,26 @@ def test_the_manuals_sql_prepares_an_application_that_logs_in_as_postgres(move):
         "postgres",
     )
     move.config["databases"] = {"shop": "postgres"}
-    assert "If the application logs in as postgres" in move.blockers()
-    for statement in own_role_statements():
-        move.source.sql(statement, "postgres")
-    assert not [note for note in move.until_ready()["notes"] if "becomes the owner" in note]
+    assert "move.create_owner" in move.blockers()
+    move.config["create_owner"] = True
+    move.source.sql("CREATE TABLE keyless (a int)", "postgres")
+    assert ["keyless" in one for one in move.tick()["blockers"]] == [True]
+    assert move.source.sql("SELECT FROM pg_roles WHERE rolname = 'shop'", "postgres") == []
+    move.source.sql("DROP TABLE keyless", "postgres")
+    with closing(move.source.connect("postgres")):
+        notes = "\n".join(move.until_ready()["notes"])
+    assert "cannot lock out postgres from a local socket" in notes
+    assert "roles.shop.in" not in notes
     with closing(move.source.log_in(database="postgres")) as session:
         rows(session, "INSERT INTO app.v (how) VALUES ('ok'); INSERT INTO parts VALUES (nextval('invoice'))")
     assert move.switch()["equal"]
     assert ids(move.target) == {1}
+    with closing(move.target.log_in()) as session:
+        rows(
+            session,
+            "ALTER TABLE ledger ADD more int; CREATE TABLE next (); CREATE TABLE app.next (); CALL p(f())",
+        )
+        assert rows(session, "SELECT pg_has_role('postgres', 'MEMBER')") == [(False,)]
 
 
 @pytest.mark.parametrize("phase", ["following", "switching", "switched"])

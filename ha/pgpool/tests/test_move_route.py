@@ -7,7 +7,8 @@ import pytest
 
 from ha.net.http import ConnectionFailed, Response
 from ha.pgpool import move_route
-from ha.pgpool.move_route import MoveRoute, next_redirects
+from ha.pgpool.move_relay import Destination, renamed
+from ha.pgpool.move_route import MoveRoute, destination, next_redirects
 from ha.pgpool.pgbouncer_process import Redirects
 
 ROUTE = {"databases": {"shop": "old"}, "roles": ["shop"], "address": "192.0.2.1", "port": 5432, "hold": False}
@@ -62,3 +63,33 @@ def test_a_hold_expires(poll, monkeypatch):
     assert poll(0) == (ON_SOURCE, True)
     monkeypatch.setattr(move_route, "MAX_HOLD_S", 0)
     assert poll(0) == (ON_SOURCE, False)
+
+
+@pytest.mark.parametrize(
+    ("route", "hold", "expected"),
+    [
+        (None, False, Destination()),
+        (ROUTE, True, Destination()),
+        (ROUTE, False, Destination("192.0.2.1", 5432, {"shop": "old"}, True, takes_forwarded=True)),
+        ({}, False, Destination("127.0.0.1", 7, takes_forwarded=False)),
+        ({"switched": True}, False, Destination("127.0.0.1", 7, takes_forwarded=True)),
+    ],
+)
+def test_the_sources_clients_reach_pgpool_only_after_the_switch(route, hold, expected):
+    assert destination(route, 7, "require", hold=hold) == expected
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (b"user|a|database|shop|options||", b"user|a|database|postgres|options||"),
+        (b"user|shop|", b"user|shop|database|postgres|"),
+        (b"user|shop|database|other|", b"user|shop|database|other|"),
+        (b"user|\xff|database|", b"user|\xff|database|"),
+    ],
+)
+def test_the_relay_changes_only_the_name_of_a_renamed_database(before, after):
+    def startup(words):
+        return (len(words) + 9).to_bytes(4) + b"\0\3\0\0" + words.replace(b"|", b"\0") + b"\0"
+
+    assert renamed(startup(before), {"shop": "postgres"}) == startup(after)

@@ -1,0 +1,182 @@
+"""Sessions through a real forwarder and relay, and the switch that the settings declare.
+
+The target server stands in for pgpool.
+"""
+
+import socket
+import subprocess
+import sys
+import threading
+import time
+from contextlib import closing, contextmanager
+from dataclasses import replace
+
+import psycopg2
+import pytest
+
+from ha.move.tests.servers import PASSWORDS, refusal, rows, until
+from ha.move.tests.test_move_with_servers import LEDGER, at_step, ids
+from ha.pgpool.move_relay import Destination
+from ha.pgpool.move_route import RelayProcess, destination
+
+pytestmark = pytest.mark.full
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return listener.getsockname()[1]
+
+
+def is_open(port):
+    with socket.socket() as client:
+        return client.connect_ex(("127.0.0.1", port)) == 0
+
+
+def log_in(port, **more):
+    login = {"user": "shop", "password": PASSWORDS["shop"], "dbname": "shop", "connect_timeout": 20}
+    return closing(psycopg2.connect(host="127.0.0.1", port=port, **login | more))
+
+
+@pytest.fixture
+def relay():
+    port = free_port()
+    process = RelayProcess(port)
+    process.lead_to(Destination())
+    until(lambda: is_open(port))
+    yield process, port
+    process.stop()
+
+
+@pytest.fixture
+def old_service(move, relay, monkeypatch):
+    """The port of a forwarder whose relay follows the mover's route."""
+    (process, relay_port), port, update = relay, free_port(), move.poolers.update
+
+    def follow(addresses):
+        route = {"switched": True} if move.mover.is_switched else move.mover.route()
+        process.lead_to(
+            destination(route, move.target.port, "prefer", hold=bool(route and route.get("hold")))
+        )
+        return update(addresses)
+
+    monkeypatch.setattr(move.poolers, "update", follow)
+    move.source.sql(LEDGER)
+    command = [sys.executable, "-m", "ha.pgpool.move_forwarder", str(port), "127.0.0.1", str(relay_port)]
+    with subprocess.Popen(command) as forwarder:
+        yield port
+        forwarder.terminate()
+
+
+@contextmanager
+def application(port):
+    """Write in transactions, and log in again after an error. Yield the acknowledged ids and the errors."""
+    acknowledged, errors, stop = [], [], threading.Event()
+
+    def session():
+        with log_in(port, options="-c statement_timeout=9s") as one:
+            while not stop.is_set():
+                [(new,)] = rows(one, "INSERT INTO ledger (note) VALUES ('w') RETURNING id")
+                one.commit()
+                acknowledged.append(new)
+                time.sleep(0.01)
+
+    def run():
+        while not stop.is_set():
+            errors.extend(filter(None, [refusal(session)]))
+
+    threads = [threading.Thread(target=run) for _ in range(3)]
+    for thread in threads:
+        thread.start()
+    try:
+        yield acknowledged, errors
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
+
+
+def declare_switch(move):
+    move.declared = replace(move.declared, switches=True)
+
+
+def test_a_declared_switch_closes_each_session_once_and_refuses_no_login(move, old_service):
+    move.until_ready()
+    move.poolers.update([])
+    until(lambda: is_open(old_service))
+    with application(old_service) as (acknowledged, errors):
+        until(lambda: len(acknowledged) > 20)
+        assert move.tick()["phase"] == "following"
+        declare_switch(move)
+        assert move.run_until(lambda status: status["finished"])["equal"]
+        known = len(acknowledged)
+        until(lambda: len(acknowledged) > known + 20)
+    assert len(errors) == 3
+    assert not [one for one in errors if "connection to server at" in one]
+    assert len(set(acknowledged)) == len(acknowledged)
+    assert ids(move.source) < ids(move.target) >= set(acknowledged)
+
+
+def test_the_forwarder_stays_unready_while_the_relay_leads_to_an_empty_target(move, relay, old_service):
+    relay[0].lead_to(destination({}, move.target.port, "prefer", hold=False))
+    move.tick()
+    with log_in(relay[1]) as session:
+        assert rows(session, "SELECT inet_server_port()") == [(move.target.port,)]
+    time.sleep(3)
+    assert not is_open(old_service)
+    move.until_ready()
+    move.poolers.update([])
+    until(lambda: is_open(old_service))
+
+
+def test_a_declared_switch_waits_for_clients_that_it_would_lock_out_or_miss(move, monkeypatch):
+    move.source.sql(LEDGER)
+    move.until_ready()
+    declare_switch(move)
+    monkeypatch.setattr(move.poolers, "addresses", lambda: ["192.0.2.1"])
+    with closing(move.source.log_in()):
+        assert move.tick()["direct_clients"] == ["shop from 127.0.0.1"]
+    with closing(move.source.connect()):
+        status = move.run_until(lambda status: status["blockers"])
+        assert "postgres from a local socket" in status["blockers"][0]
+        assert (status["phase"], move.context.memory.hold_count) == ("following", 0)
+    assert move.run_until(lambda status: status["finished"])["blockers"] == []
+
+
+def test_a_declared_switch_that_made_clients_wait_in_vain_is_not_repeated_at_once(move, monkeypatch):
+    def fail():
+        raise OSError("planned")
+
+    move.source.sql(LEDGER)
+    move.until_ready()
+    declare_switch(move)
+    at_step(move, monkeypatch, "source closed", fail)
+    for _ in range(3):
+        assert "planned" in move.tick()["blockers"][0]
+    assert (move.source.is_open, move.context.memory.hold_count) == (True, 1)
+
+
+def test_an_open_transaction_may_finish_before_its_session_is_closed(move, monkeypatch):
+    move.source.sql(LEDGER)
+    move.until_ready()
+    with log_in(move.source.port) as session:
+        rows(session, "INSERT INTO ledger (note) VALUES ('open')")
+        at_step(move, monkeypatch, "source closed", threading.Timer(0.2, session.commit).start)
+        assert move.switch()["equal"]
+    assert ids(move.target) == {1, 2}
+
+
+def test_the_relay_renames_cancels_and_keeps_plain_text_from_a_source_that_needs_tls(move, relay):
+    process, port = relay
+    source = Destination("127.0.0.1", move.source.port, {"new": "shop"})
+    process.lead_to(source)
+    with log_in(port, dbname="new") as session:
+        assert rows(session, "SELECT current_database(), length(repeat('x', 1 << 22))") == [("shop", 1 << 22)]
+        threading.Timer(0.3, session.cancel).start()
+        assert "user request" in refusal(lambda: rows(session, "SELECT pg_sleep(30)"))
+        session.rollback()
+        process.lead_to(replace(source, port=move.target.port))
+        until(lambda: refusal(lambda: rows(session, "SELECT 1")))
+    process.stop()
+    process.lead_to(replace(source, requires_tls=True))
+    until(lambda: is_open(port))
+    assert "connect with TLS" in refusal(lambda: log_in(port))

@@ -1,0 +1,218 @@
+"""During a move, relay whole sessions to the source until the switch, and to this pod's pgpool afterwards.
+
+The server authenticates the client, and TLS passes through, so every driver works as it does without the relay. This
+program is a child of the pooler agent (move_route.py), which writes each new `Destination` to its standard input.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import resource
+import socket
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+__all__ = [
+    "CLOSED",
+    "FORWARDED",
+    "Destination",
+    "Stream",
+    "listen",
+    "open_stream",
+    "pipe",
+    "renamed",
+    "retried",
+]
+
+FORWARDED = b"forward\n"
+"""A forwarder pod sends this first, and gets it back once its session has a server."""
+HEADER = len(FORWARDED)
+"""The size of the length and the code that begin a client's first message."""
+ENCRYPTION_REQUESTS, CANCEL_REQUEST = (80877103, 80877104), 80877102
+TLS_HANDSHAKE = 0x16
+MAX_STARTUP_BYTES = 10000
+CHUNK_BYTES = 1 << 16
+STARTUP_S, CONNECT_S, RETRY_S = 15.0, 2.0, 0.05
+WAIT_S = 30.0
+"""How long a login waits for a server. This is longer than a switch can hold it."""
+KEEPALIVE = {socket.TCP_KEEPIDLE: 10, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}
+CLOSED = (OSError, EOFError)
+
+Result = TypeVar("Result")
+Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+@dataclass(frozen=True)
+class Destination:
+    """Where new sessions go. Without an address they wait.
+
+    - databases: the name on that server of each database that has another name here.
+    - takes_forwarded: whether this server is known to have the data that the source's own clients expect.
+    """
+
+    address: str = ""
+    port: int = 0
+    databases: Mapping[str, str] = field(default_factory=dict)
+    requires_tls: bool = False
+    takes_forwarded: bool = False
+
+
+class Refused(Exception):
+    """A login cannot be served. The text is for the client."""
+
+
+def renamed(startup: bytes, databases: Mapping[str, str]) -> bytes:
+    """Return a startup message that asks for its database under the server's name for it."""
+    words = startup[HEADER:].split(b"\0")[:-2]
+    values = dict(zip(words[::2], words[1::2], strict=False))
+    name = (values.get(b"database") or values.get(b"user", b"")).decode(errors="replace")
+    if name not in databases:
+        return startup
+    values[b"database"] = databases[name].encode()
+    body = startup[4:HEADER] + b"".join(b"%s\0%s\0" % pair for pair in values.items()) + b"\0"
+    return (len(body) + 4).to_bytes(4) + body
+
+
+def _error_message(text: str) -> bytes:
+    """Return a fatal error with the code cannot_connect_now."""
+    body = b"SFATAL\0VFATAL\0C57P03\0M%s\0\0" % text.encode()
+    return b"E" + (len(body) + 4).to_bytes(4) + body
+
+
+def _keep_alive(writer: asyncio.StreamWriter) -> None:
+    """Notice a dead node, because the peer on the other side sees only this healthy process."""
+    connection = writer.get_extra_info("socket")
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in KEEPALIVE.items():
+        connection.setsockopt(socket.IPPROTO_TCP, option, value)
+
+
+async def open_stream(host: str, port: int, cleanup: ExitStack) -> Stream:
+    """Connect, and leave the closing to `cleanup`. Raises OSError."""
+    reader, writer = await asyncio.wait_for(asyncio.open_connection(host, port), CONNECT_S)
+    cleanup.callback(writer.close)
+    _keep_alive(writer)
+    return reader, writer
+
+
+async def retried(attempt: Callable[[], Awaitable[Result | None]]) -> Result:
+    """Repeat an attempt to reach a server until it has a result. Raises Refused."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(WAIT_S):
+            while True:
+                try:
+                    if (result := await attempt()) is not None:
+                        return result
+                    await asyncio.sleep(RETRY_S)
+                except CLOSED:
+                    await asyncio.sleep(4 * RETRY_S)
+    raise Refused("the database is being moved, and neither side is available; see `ha move`")
+
+
+async def pipe(client: Stream, server: Stream) -> None:
+    """Copy bytes in both directions until one side closes."""
+
+    async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with suppress(*CLOSED):
+            while data := await reader.read(CHUNK_BYTES):
+                writer.write(data)
+                await writer.drain()
+        writer.close()
+
+    await asyncio.gather(copy(client[0], server[1]), copy(server[0], client[1]))
+
+
+async def listen(port: int, serve: Callable[[Stream, bytes, ExitStack], Awaitable[None]]) -> asyncio.Server:
+    """Call `serve` for each client with its first bytes, so that a port check reaches no server."""
+
+    async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with ExitStack() as cleanup, suppress(*CLOSED):
+            cleanup.callback(writer.close)
+            _keep_alive(writer)
+            try:
+                await serve((reader, writer), await _read(reader, HEADER), cleanup)
+            except Refused as refusal:
+                writer.write(_error_message(str(refusal)))
+
+    most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    return await asyncio.start_server(accept, port=port, backlog=1024)
+
+
+async def _read(reader: asyncio.StreamReader, count: int) -> bytes:
+    return await asyncio.wait_for(reader.readexactly(count), STARTUP_S)
+
+
+async def _pass_startup(client: Stream, server: Stream, header: bytes, to: Destination) -> None:
+    """Pass on the client's messages up to its startup message, or until they are encrypted. Raises Refused."""
+    while int.from_bytes(header[4:]) in ENCRYPTION_REQUESTS:
+        server[1].write(header)
+        client[1].write(answer := await _read(server[0], 1))
+        if answer != b"N":
+            return
+        header = await _read(client[0], HEADER)
+    if header[0] == TLS_HANDSHAKE or int.from_bytes(header[4:]) == CANCEL_REQUEST:
+        server[1].write(header)
+        return
+    if not HEADER < (length := int.from_bytes(header[:4])) <= MAX_STARTUP_BYTES:
+        raise Refused("invalid length of startup packet")
+    startup = header + await _read(client[0], length - HEADER)
+    if to.requires_tls:
+        raise Refused("move.from has sslmode=require, so connect with TLS until the switch")
+    server[1].write(renamed(startup, to.databases))
+
+
+class Relay:
+    """The open sessions, and the destination of new ones."""
+
+    def __init__(self) -> None:
+        self._to = Destination()
+        self._sessions: dict[asyncio.StreamWriter, tuple[str, int]] = {}
+
+    def lead_to(self, to: Destination) -> None:
+        """Set the destination. Close the sessions with any other server, which no longer has the newest data."""
+        self._to = to
+        for writer, server in self._sessions.items():
+            if to.address and server != (to.address, to.port):
+                writer.transport.abort()
+
+    async def serve(self, client: Stream, header: bytes, cleanup: ExitStack) -> None:
+        """Relay one session. Raises Refused and CLOSED."""
+        is_forwarded = header == FORWARDED
+
+        async def connect() -> tuple[Stream, Destination] | None:
+            to = self._to
+            if not to.address or (is_forwarded and not to.takes_forwarded):
+                return None
+            server = await open_stream(to.address, to.port, cleanup)
+            if to != self._to:
+                server[1].close()
+                return None
+            return server, to
+
+        server, to = await retried(connect)
+        self._sessions[server[1]] = to.address, to.port
+        cleanup.callback(self._sessions.pop, server[1])
+        if is_forwarded:
+            client[1].write(FORWARDED)
+            header = await _read(client[0], HEADER)
+        await _pass_startup(client, server, header, to)
+        await pipe(client, server)
+
+
+async def _main(port: int) -> None:
+    relay, orders = Relay(), asyncio.StreamReader(limit=1 << 20)
+    await asyncio.get_running_loop().connect_read_pipe(
+        lambda: asyncio.StreamReaderProtocol(orders), sys.stdin
+    )
+    await listen(port, relay.serve)
+    async for line in orders:
+        relay.lead_to(Destination(**json.loads(line)))
+
+
+if __name__ == "__main__":
+    asyncio.run(_main(int(sys.argv[1])))
