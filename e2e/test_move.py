@@ -24,7 +24,7 @@ from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
-PREPARE, DECLARE, PASSWORDS, WAIT, POINT, SWITCH, CLEAN_UP = (one for one in PAGE if one[0].isdigit())
+_, DECLARE, PASSWORDS, WAIT, POINT, SWITCH, CLEAN_UP = (one for one in PAGE if one[0].isdigit())
 GO_BACK = "Go back after the switch"
 SOURCE_PASSWORD = "of: the superuser"
 COPY_STEPS = ("published", "slot created", "subscribed", "compared")
@@ -60,7 +60,7 @@ def migration(
     with namespace(kubectl, WEB), namespace(kubectl, NAMESPACE):
         made.deploy_source()
         assert made.source_sql("SHOW server_version").startswith("15.")
-        for heading in (PREPARE, DECLARE, PASSWORDS):
+        for heading in (DECLARE, PASSWORDS):
             made.follow(heading)
         assert "next      ha move switch" in made.follow(WAIT)
         made.follow(POINT)

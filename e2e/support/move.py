@@ -94,7 +94,9 @@ class Migration:
         chart[-1]["spec"]["containers"][0]["readinessProbe"] = probe
         self._apply(chart)
         self.there("wait", "--for=condition=Ready", f"pod/{OLD}", "--timeout=50s")
-        self.source_sql(REPORTER)
+        lines = (line.split(" = ") for line in values["extendedConf"].splitlines())
+        parameters = [f"ALTER SYSTEM SET {name} = '{value}'" for name, value in lines]
+        self.source_sql(*parameters, "SELECT pg_reload_conf()", REPORTER)
         self.source_sql("CREATE EXTENSION pg_trgm")
         self._apply([application])
         self.there("rollout", "status", "deployment/shop")
@@ -129,7 +131,7 @@ class Migration:
         replaced = {
             "-n kube-flask": f"-n {NAMESPACE}",
             "-n web": f"-n {WEB}",
-            "pgpool.kube-flask": f"pgpool.{NAMESPACE}",
+            "pgpool-rw.kube-flask": f"pgpool-rw.{NAMESPACE}",
             **runner.replaced,
             f"--preset {self.settings.preset}": " ".join(OPTIONS),
             # Manifests with failpoints must not be in a folder named dist.
@@ -137,7 +139,7 @@ class Migration:
         }
         output = ""
         for block in PAGE[heading]:
-            if block.language == "yaml" and heading != PREPARE:
+            if block.language == "yaml":
                 self.write_settings(yaml.safe_load(block.text.replace(".web", f".{WEB}")) | more)
             elif block.language == "sql":
                 output += self.source_sql(*block.text.splitlines(), database="postgres")

@@ -230,8 +230,12 @@ class RestoreDict(TypedDict, total=False):
 MoveDict = TypedDict("MoveDict", {
     "from": str,
     "secret": str,
+    "secret_key": str,
     "databases": Mapping[str, str],
     "allow_unlimited_slot": bool,
+    "service_selector": Mapping[str, str],
+    "create_owner": bool,
+    "switch": bool,
 }, total=False)
 
 
