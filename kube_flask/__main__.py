@@ -33,6 +33,7 @@ def parser() -> argparse.ArgumentParser:
         commands.add_parser(name, help=summary).set_defaults(module=module)
 
     add("init", "kube_flask.init", "write my.yaml and cdk8s.yaml into this folder")
+    add("import", "cluster.importer.command", "write my.yaml from a release of Bitnami's postgresql-ha chart")
     add("deploy", CLUSTER, "install or update kube-flask on your own cluster")
     add("up", CLUSTER, "create a kind or GKE cluster and deploy kube-flask on it")
     add("status", CLUSTER, "show the cluster's health and which instance is primary")

@@ -8,6 +8,7 @@ from kube_flask.__main__ import main
 
 COMMANDS = (
     "init",
+    "import",
     "deploy",
     "up",
     "status",

@@ -156,7 +156,11 @@ def test_the_installed_wheel_generates_the_committed_manifests(
     }
     environment = {"PATH": os.defpath, "HOME": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path / "cache")}
     program = python.parent / "kube-flask"
-    commands = (["synth"], ["settings"], *([name, "--help"] for name in ("up", "down", "status", "images")))
+    commands = (
+        ["synth"],
+        ["settings"],
+        *([name, "--help"] for name in ("up", "down", "status", "images", "import")),
+    )
     starts = [
         subprocess.Popen(
             [program, *command], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True

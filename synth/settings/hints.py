@@ -53,7 +53,7 @@ ELSEWHERE = {
     ),
     r"databases\.[^.]*\.namespaces?": "copy its owner's Secret with roles.{entry}.namespaces, if {entry} is the owner",
     r"roles\.[^.]*\.(existing|password)?secret(name|ref)?": (
-        "create the Secret db-{entry} yourself, with the key `password`; see docs/how-to/roles.md"
+        "name it in roles.{entry}.password_from, or create the Secret db-{entry} yourself; see docs/how-to/roles.md"
     ),
     r"roles\.[^.]*\.access\..*": "access covers a whole database; grant a schema or a table with SQL",
     r"preset": "write `preset` at the top level of a file, or use --preset",
@@ -86,10 +86,10 @@ UNSUPPORTED = {
     r"backup\.(insecure|http|(skip|tls)?verify(tls)?)": (
         "the endpoint must serve HTTPS; put a private CA as ca.crt into the Secret of backup.credentials"
     ),
-    r"roles\..*\.(createdb|createrole|superuser|bypassrls|attributes|options)": (
-        "declare each database in `databases` and each role in `roles`, or run ALTER ROLE as the superuser `postgres`"
+    r"roles\..*\.(superuser|bypassrls|attributes|options)": (
+        "set `createdb` or `createrole` if that is enough, or run ALTER ROLE as the superuser `postgres`"
     ),
-    r"(roles|databases)\..*\.(grants?|privileges|schemas?|login|parameters)": SQL,
+    r"(roles|databases)\..*\.(grants?|privileges|schemas?|parameters)": SQL,
     r"databases\..*\.(encoding|template|collation|lccollate|lcctype)": "databases are UTF-8; set their `locale`",
     r"(postgres\.)?(a?sync(hronous)?(replication|commit)?|replication)": (
         "replication is always synchronous; a session can lower its own synchronous_commit"

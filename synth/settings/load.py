@@ -50,7 +50,7 @@ from synth.settings.sources import (
 from synth.settings.timing import MIN_MONITOR_INTERVAL_S
 from synth.settings.unused_backup_settings import without_unused_backup_settings
 
-__all__ = ["RETIRED", "UsageError", "from_mapping", "load", "meaning", "settings_of"]
+__all__ = ["RETIRED", "UsageError", "first_error", "from_mapping", "load", "meaning", "settings_of"]
 
 POOLED_CLIENTS = "pgpool.pooled_clients"
 RETIRED = {
@@ -95,6 +95,19 @@ def from_mapping(values: Mapping[str, Any], say: Callable[[str], object] = to_st
     except UsageError as error:
         raise UsageError(f"{MAPPING}: {error}") from None
     return _combine(None, {MAPPING: raw}, (), say)
+
+
+def first_error(values: Mapping[str, Any]) -> InvalidSetting | None:
+    """Return the first invalid value of a mapping whose names are all settings, or None. Raises UsageError."""
+    unreadable: dict[str, UsageError] = {}
+    given = _flatten(within_limits(values), MAPPING, unreadable)
+    if unreadable:
+        raise combined([*unreadable.values()])
+    try:
+        _validated(given, lambda line: None)
+    except InvalidSetting as error:
+        return error
+    return None
 
 
 def _combine(

@@ -18,7 +18,7 @@ HINTS = {
     "postgres: {majorVersion: 18}": "set the major version in postgres.version",
     "backup: {schedule: '0 3 * * *'}": "is not supported; set the intervals backup.every_h",
     "backup: {storageClass: cold}": "is not supported; the backup volume uses storage.class_name",
-    "roles: {ci: {superuser: true}}": "roles.ci.superuser is not supported; declare each database",
+    "roles: {ci: {superuser: true}}": "roles.ci.superuser is not supported; set `createdb` or `createrole`",
     "postgres: {sidecars: []}": "use `patches`",
     "pgpool: {extraEnvVars: []}": "use `patches`",
     "todo: {pods: {affinity: {}}}": "use `patches`",

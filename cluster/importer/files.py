@@ -1,0 +1,108 @@
+"""Find the release in the files that the user names."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from cluster.importer import workloads
+from cluster.importer.documents import is_object, read_documents
+from cluster.importer.gitops import Declared, declared_releases
+from cluster.importer.release import CHART, Release
+from cluster.importer.subchart import TOP, find_key, values_at
+from cluster.importer.values import at, items, merged, text
+from synth.settings.sources import UsageError
+
+__all__ = ["release_in"]
+
+LIVE = "or read the running release with --release NAME --namespace NAMESPACE and no file"
+
+
+def release_in(files: Sequence[Path], name: str = "", namespace: str = "", key: str | None = None) -> Release:
+    """Return the release that the files describe. The other arguments are the options. Raises UsageError."""
+    documents = [one for file in files for one in read_documents(file)]
+    objects = [one for one in documents if is_object(one)]
+    layers = [one for one in documents if not is_object(one)]
+    origin = ", ".join(map(str, files))
+    declared = list(declared_releases(objects))
+    if not declared and (rendered := workloads.releases(objects)):
+        found = [workloads.release_of(objects, one, origin) for one in rendered]
+    else:
+        declared = [replace(one, origin=f"{one.origin} in {origin}") for one in declared] or [
+            Declared(origin)
+        ]
+        declared = [one for one in declared if one.name == name] or declared
+        chart = merged(*map(_chart_beside, reversed(files)))
+        found = [
+            release for one in declared if (release := _release(one, layers, chart, key, len(declared) == 1))
+        ]
+    found = [one for one in found if one.name == name] or found
+    if len(found) > 1:
+        names = " and ".join(one.name for one in found)
+        raise UsageError(f"{origin}: has the releases {names}; choose one with --release")
+    if not found:
+        raise UsageError(
+            f"{origin}: has no values of Bitnami's postgresql-ha chart; add its parent chart's values.yaml, name their "
+            f"place with --key (`{TOP}` for the top), {LIVE}"
+        )
+    return replace(found[0], name=name or found[0].name, namespace=namespace or found[0].namespace)
+
+
+def _release(
+    declared: Declared, layers: Sequence[Mapping[Any, Any]], chart: Any, key: str | None, is_alone: bool
+) -> Release | None:
+    """Return the release of postgresql-ha that is, or is part of, the declared one."""
+    is_chart = declared.chart.rpartition("/")[2] == CHART
+    # Values files do not say to which of several releases they belong.
+    values = merged(*(layers if is_alone or is_chart or declared.files else ()), declared.values)
+    dependencies = [one for one in items(at(chart, "dependencies")) if at(one, "name") == CHART]
+    versions = {text(one.get("alias") or CHART): text(one.get("version")) for one in dependencies}
+    if key is None:
+        try:
+            key = find_key(values)
+        except UsageError as error:
+            raise UsageError(f"{declared.origin}: {error}") from None
+        if not key and len(versions) == 1:
+            [key] = versions
+        elif key is None and is_chart:
+            key = ""
+    elif key == TOP:
+        key = ""
+    elif not isinstance(at(values, key), Mapping):
+        if is_alone:
+            raise UsageError(f"{declared.origin}: has no values under {key}; check --key")
+        return None
+    if declared.files and not layers and (key is not None or is_alone):
+        missing = ", ".join(declared.files)
+        raise UsageError(f"{declared.origin}: takes values from {missing}; add them as further files, {LIVE}")
+    if key is None:
+        return None
+    own_version = text(at(chart, "version")) if at(chart, "name") == CHART else ""
+    return Release(
+        values_at(values, key),
+        declared.origin,
+        declared.name,
+        declared.namespace,
+        key,
+        chart_name=key.rpartition(".")[2] or CHART,
+        version=versions.get(key, "") if key else declared.version if is_chart else own_version,
+        notes=_notes(declared, is_subchart=bool(key), has_defaults=bool(versions)),
+    )
+
+
+def _notes(declared: Declared, *, is_subchart: bool, has_defaults: bool) -> tuple[str, ...]:
+    notes = [f"The Secret {one} holds more values, which were not read." for one in declared.secrets]
+    if is_subchart and not has_defaults:
+        notes.append(
+            "The parent chart's own values.yaml may set the user, the database and more. Unless you gave it as the "
+            f"first file, do so (`helm show values CHART`), {LIVE}."
+        )
+    return tuple(notes)
+
+
+def _chart_beside(file: Path) -> Mapping[Any, Any]:
+    """Return the Chart.yaml that belongs to a chart's own values.yaml. It gives the subchart's alias and version."""
+    chart = file.parent / "Chart.yaml"
+    return merged(*read_documents(chart)) if file.name == "values.yaml" and chart.is_file() else {}

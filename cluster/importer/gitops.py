@@ -1,0 +1,121 @@
+"""Read the Helm releases of an Argo CD Application or a Flux HelmRelease."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from cluster.importer.documents import parse_values
+from cluster.importer.values import at, child, items, mapping, merged, nested, text
+
+__all__ = ["Declared", "declared_releases"]
+
+
+@dataclass(frozen=True)
+class Declared:
+    """A Helm release of any chart, as a GitOps tool declares it."""
+
+    origin: str
+    name: str = ""
+    namespace: str = ""
+    chart: str = ""
+    version: str = ""
+    values: Mapping[Any, Any] = field(default_factory=dict)
+    files: tuple[str, ...] = ()
+    """Files and ConfigMaps with further values, which the inline values override."""
+    secrets: tuple[str, ...] = ()
+    """Secrets with further values."""
+
+
+def declared_releases(documents: Sequence[Mapping[Any, Any]]) -> Iterator[Declared]:
+    """Yield the releases that these Kubernetes objects declare. Raises UsageError."""
+    for one in documents:
+        if one["kind"] == "Application":
+            sources = items(at(one, "spec.sources")) or [at(one, "spec.source")]
+            yield from (_argo_cd(one, source) for source in sources if _may_be_chart(mapping(source)))
+        elif one["kind"] == "HelmRelease":
+            yield _flux(one, documents)
+
+
+def _may_be_chart(source: Mapping[Any, Any]) -> bool:
+    """Return false for a source that only lends its files to another one."""
+    return bool(source.get("chart") or source.get("helm") or (source and not source.get("ref")))
+
+
+def _argo_cd(application: Mapping[Any, Any], source: Mapping[Any, Any]) -> Declared:
+    name, helm = text(at(application, "metadata.name")), mapping(source.get("helm"))
+    origin = f"the Application {name}"
+    # Argo CD ignores `values` if there is a `valuesObject`.
+    inline = mapping(helm.get("valuesObject")) or parse_values(helm.get("values"), f"{origin}: helm.values")
+    path = text(source.get("path")).removeprefix(".") if not source.get("chart") else ""
+    is_in_git = not source.get("chart") and not text(source.get("repoURL")).startswith("oci://")
+    # The files of a packaged chart are inside the package, except those of another source, which start with `$`.
+    files = [text(one) for one in items(helm.get("valueFiles")) if is_in_git or text(one).startswith("$")]
+    chart = text(source.get("chart")) or (path or text(source.get("repoURL"))).rstrip("/").rpartition("/")[2]
+    return Declared(
+        origin,
+        name=text(helm.get("releaseName")) or name,
+        namespace=text(helm.get("namespace") or at(application, "spec.destination.namespace")),
+        # A folder's name need not be that of its chart.
+        chart="" if is_in_git else chart,
+        version="" if is_in_git else text(source.get("targetRevision")),
+        values=_with_parameters(inline, items(helm.get("parameters"))),
+        files=tuple(files),
+    )
+
+
+def _with_parameters(values: Mapping[Any, Any], parameters: Sequence[Any]) -> dict[Any, Any]:
+    r"""Apply parameters as `helm --set` does: `\.` is a dot within a name, and `[0]` is an item of a list."""
+    found = merged(values)
+    for one in map(mapping, parameters):
+        steps = re.findall(r"\[\d{1,3}\]|(?:\\\.|[^.\[])+", text(one.get("name")))
+        value: Any = text(one.get("value"))
+        if not one.get("forceString"):
+            is_number = re.fullmatch(r"0|[1-9]\d{0,14}", value)
+            value = (
+                int(value) if is_number else {"true": True, "false": False, "null": None}.get(value, value)
+            )
+        if steps and not steps[0].startswith("["):
+            found = _set(found, steps, value)
+    return found
+
+
+def _set(tree: Any, steps: Sequence[str], value: Any) -> Any:
+    if not steps:
+        return value
+    if steps[0].startswith("["):
+        index = int(steps[0][1:-1])
+        padded = [*items(tree), *[None] * (index + 1 - len(items(tree)))]
+        return [*padded[:index], _set(padded[index], steps[1:], value), *padded[index + 1 :]]
+    name = steps[0].replace("\\.", ".")
+    return {**mapping(tree), name: _set(mapping(tree).get(name), steps[1:], value)}
+
+
+def _flux(release: Mapping[Any, Any], documents: Sequence[Mapping[Any, Any]]) -> Declared:
+    name, target = text(at(release, "metadata.name")), text(at(release, "spec.targetNamespace"))
+    layers, targeted, files, secrets = [], [], [], []
+    for reference in map(mapping, items(at(release, "spec.valuesFrom"))):
+        source, path = text(reference.get("name")), text(reference.get("targetPath"))
+        found = [one for one in documents if (one["kind"], at(one, "metadata.name")) == ("ConfigMap", source)]
+        data = at(found[0], child("data", reference.get("valuesKey") or "values.yaml")) if found else None
+        if reference.get("kind") == "Secret":
+            secrets += [] if path.lower().endswith(("password", "passwords")) else [source]
+        elif data is None:
+            files += [] if reference.get("optional") else [f"the ConfigMap {source}"]
+        elif path:
+            targeted.append(nested(path, data))
+        else:
+            layers.append(parse_values(data, f"the ConfigMap {source}"))
+    chart = text(at(release, "spec.chart.spec.chart") or at(release, "spec.chartRef.name"))
+    return Declared(
+        f"the HelmRelease {name}",
+        name=text(at(release, "spec.releaseName")) or (f"{target}-{name}" if target else name),
+        namespace=target or text(at(release, "metadata.namespace")),
+        chart=chart,
+        version=text(at(release, "spec.chart.spec.version")),
+        values=merged(*layers, mapping(at(release, "spec.values")), *targeted),
+        files=tuple(files),
+        secrets=tuple(secrets),
+    )

@@ -1,0 +1,97 @@
+"""The settings that move the data from the running release, and let the application keep its names."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from cluster.importer.databases import SUPERUSER, application_role, custom_users
+from cluster.importer.draft import Draft
+from cluster.importer.release import EXISTING_SECRET
+from synth.settings import versions
+from synth.settings.value_types import DNS_LABEL, DNS_NAME
+
+__all__ = ["translate_migration"]
+
+OLDEST_SOURCE = 13
+"""The oldest major version from which `move` copies."""
+OWN_NAMES = ("postgres", "pgpool", "backup", "kube-flask")
+"""Names of kube-flask's objects that the chart's service account or a Secret could have too."""
+DUMP = "copy the data with a dump (docs/how-to/bitnami.md)"
+
+
+def translate_migration(draft: Draft, databases: Mapping[str, str]) -> None:
+    """Add the names, the passwords' sources and the move. `databases` gives each database's name in the release."""
+    release = draft.release
+    if (release.major or 0) > versions.DEFAULT:
+        draft.set("postgres.version", release.major, draft.release.first("postgresql.image.tag")[0])
+    if why := _why_no_names(draft, databases):
+        draft.notes.append(f"The file has no `move`, and its roles get new passwords: {why}.")
+        return
+    taken = {release.full_name, release.secret, release.text("serviceAccount.name")}
+    if taken & {*OWN_NAMES, *(f"db-{one}" for one in (application_role(draft), *draft.value("roles", {})))}:
+        draft.set("name", "new", why="without a prefix, an object would have the name of one of the chart's")
+    _passwords(draft)
+    if (release.major or OLDEST_SOURCE) < OLDEST_SOURCE:
+        draft.notes.append(f"PostgreSQL {release.major} is too old for `move`; {DUMP}.")
+    else:
+        _move(draft, databases)
+
+
+def _why_no_names(draft: Draft, databases: Mapping[str, str]) -> str:
+    release = draft.release
+    if not (release.name and draft.value("namespace")):
+        return "run the command again with --release NAME --namespace NAMESPACE"
+    if not (DNS_LABEL.fullmatch(release.full_name) and DNS_NAME.fullmatch(release.secret)):
+        return "the name of the chart's objects or of its Secret is not a plain name; render the values first"
+    return "" if databases else "it declares no database"
+
+
+def _passwords(draft: Draft) -> None:
+    release, role = draft.release, application_role(draft)
+    source, existing = draft.take(*EXISTING_SECRET)
+    key = release.password_key(release.user)
+    keys = [source] if existing else []
+    draft.set(
+        f"roles.{role}.password_from", {"secret": release.secret, "key": key}, *keys, why="the same password"
+    )
+    if not existing:
+        draft.set(f"roles.{role}.secret_name", release.secret, why="this Secret outlasts the chart")
+        if key != "password":
+            draft.set(f"roles.{role}.secret_keys", {key: "password"})
+    owners = (one.get("owner", name) for name, one in draft.value("databases").items())
+    others = [one for one in dict.fromkeys([*draft.value("roles", {}), *owners]) if one != role]
+    others = [one for one in others if draft.value(f"roles.{one}.login", True)]
+    if len(users := custom_users(draft)) == 1 and users[0] in others:
+        secret = release.text("pgpool.customUsersSecret") or f"{release.named('pgpool')}-custom-users"
+        draft.set(
+            f"roles.{users[0]}.password_from", {"secret": secret, "key": "passwords"}, why="the same password"
+        )
+        others.remove(users[0])
+    if others:
+        draft.notes.append(
+            f"No Secret key holds only the password of {', '.join(others)}. Put each into a Secret, and name that in "
+            "roles.NAME.password_from."
+        )
+
+
+def _move(draft: Draft, databases: Mapping[str, str]) -> None:
+    release = draft.release
+    names = [key for key in ("fullnameOverride", "nameOverride") if release.text(key)][:1]
+    why = "the application's host, which is kube-flask's once `move` is removed"
+    draft.set("pgpool.extra_service", release.named("pgpool"), *names, why=why)
+    host = f"{release.named('postgresql')}-headless.{draft.value('namespace')}.svc.{release.text('clusterDomain')}"
+    key, port = draft.number("postgresql.containerPort", "postgresql.containerPorts.postgresql")
+    words = [f"host={host}", *([f"port={port}"] if port != 5432 else []), f"user={SUPERUSER}"]
+    draft.set(
+        "move.from", " ".join(words), *names, *([key] if port != 5432 else []), why="the chart's instances"
+    )
+    draft.set("move.secret", release.secret)
+    draft.set("move.secret_key", release.password_key(SUPERUSER))
+    draft.set("move.service_selector", release.pgpool_labels)
+    if any(name != source for name, source in databases.items()):
+        draft.set("move.databases", dict(databases))
+    if release.user == SUPERUSER:
+        draft.set("move.create_owner", True)
+    draft.notes.append(
+        f"Only these databases move: {', '.join(databases.values())}. Declare any others that were created with SQL."
+    )

@@ -1,0 +1,127 @@
+"""A release of postgresql-ha: its values, the chart's defaults, and the names that the chart derives."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from cluster.importer.values import at, text
+
+__all__ = ["CHART", "EXISTING_SECRET", "Release"]
+
+CHART = "postgresql-ha"
+DEFAULTS = {
+    "clusterDomain": "cluster.local",
+    "postgresql.username": "postgres",
+    "postgresql.database": "postgres",
+    "postgresql.replicaCount": 3,
+    "postgresql.podAntiAffinityPreset": "soft",
+    "postgresql.containerPorts.postgresql": 5432,
+    "pgpool.replicaCount": 1,
+    "pgpool.numInitChildren": 32,
+    "persistence.size": "8Gi",
+    "service.type": "ClusterIP",
+    "service.externalTrafficPolicy": "Cluster",
+    "backup.cronjob.storage.size": "8Gi",
+}
+"""The defaults of chart 16.3 and its images that decide a setting."""
+OLD_MAJOR, OLD_MAJOR_UNTIL = 11, (9, 0, 0)
+"""Before that version of the chart, its default image had a PostgreSQL that is too old for a move."""
+EXISTING_SECRET = ("global.postgresql.existingSecret", "postgresql.existingSecret")
+SHORT_SECRET_KEYS_SINCE = (10, 0, 6)
+TEMPLATE = re.compile(r"\{\{-? *\$?\.Release\.(Name|Namespace) *-?\}\}")
+
+
+@dataclass(frozen=True)
+class Release:
+    """One release of the chart. `name`, `namespace` and `version` are empty if the input does not give them."""
+
+    values: Mapping[Any, Any]
+    origin: str
+    """Where the values come from, for the report."""
+    name: str = ""
+    namespace: str = ""
+    key: str = ""
+    """The dotted key of the values in those of a parent chart; empty if the chart is installed alone."""
+    chart_name: str = CHART
+    """The chart's name in its templates, which is its alias if it has one."""
+    version: str = ""
+    selector: Mapping[str, str] | None = None
+    """The selector of pgpool's Service, if it was read rather than derived."""
+    notes: tuple[str, ...] = ()
+    """What the user must check about the input."""
+
+    def first(self, *keys: str) -> tuple[str, Any]:
+        """Return the first key that has a value, with that value; else the last key, with the chart's default."""
+        for key in keys:
+            if (value := at(self.values, key)) not in (None, "", [], {}):
+                return key, TEMPLATE.sub(self._rendered, value) if isinstance(value, str) else value
+        return keys[-1], DEFAULTS.get(keys[-1])
+
+    def text(self, *keys: str) -> str:
+        """Return the value of `first` as text."""
+        return text(self.first(*keys)[1])
+
+    def _rendered(self, template: re.Match[str]) -> str:
+        return (self.name if template[1] == "Name" else self.namespace) or template[0]
+
+    @property
+    def full_name(self) -> str:
+        """The prefix of the chart's objects; empty if it depends on a release name that is not known."""
+        if override := self.text("fullnameOverride"):
+            return _shortened(override)
+        chart = self.text("nameOverride") or self.chart_name
+        return _shortened(self.name if chart in self.name or not self.name else f"{self.name}-{chart}")
+
+    def named(self, component: str) -> str:
+        """Return the name of the objects of `postgresql` or `pgpool`."""
+        return _shortened(f"{self.full_name}-{component}")
+
+    @property
+    def pgpool_labels(self) -> dict[str, str]:
+        """The labels by which pgpool's Service selects its pods."""
+        labels = {"name": _shortened(self.text("nameOverride") or self.chart_name), "instance": self.name}
+        for name, default in labels.items():
+            keys = (f'{one}."app.kubernetes.io/{name}"' for one in ("pgpool.podLabels", "commonLabels"))
+            labels[name] = self.text(*keys) or default
+        derived = {
+            f"app.kubernetes.io/{name}": one for name, one in (labels | {"component": "pgpool"}).items()
+        }
+        return dict(self.selector or derived)
+
+    @property
+    def secret(self) -> str:
+        """The Secret with PostgreSQL's passwords."""
+        return self.text(*EXISTING_SECRET) or self.named("postgresql")
+
+    @property
+    def user(self) -> str:
+        """The role that the chart creates for the application."""
+        return self.text("global.postgresql.username", "postgresql.username")
+
+    def password_key(self, role: str) -> str:
+        """Return the key of `secret` with the password of `user`, or of the superuser."""
+        key = "password" if role == self.user else "postgres-password"
+        return f"postgresql-{key}" if self._version and self._version < SHORT_SECRET_KEYS_SINCE else key
+
+    @property
+    def _version(self) -> tuple[int, ...]:
+        """The chart's version as numbers. A range such as `14.x` counts as its newest version."""
+        found = re.match(r"[\^~=v ]*(\d{1,4})(?:\.(\d{1,4}))?(?:\.(\d{1,4}))?", self.version)
+        if found:
+            return tuple(int(one or 9999) for one in found.groups())
+        # Chart 9 renamed this key.
+        return (8, 0, 0) if "postgresqlImage" in self.values else ()
+
+    @property
+    def major(self) -> int | None:
+        """The major version of PostgreSQL, if the image's tag gives it or the chart is very old."""
+        if tag := re.match(r"(\d\d)\b", self.text("postgresql.image.tag", "postgresqlImage.tag")):
+            return int(tag[1])
+        return OLD_MAJOR if () < self._version < OLD_MAJOR_UNTIL else None
+
+
+def _shortened(name: str) -> str:
+    return name[:63].removesuffix("-")

@@ -1,0 +1,114 @@
+"""Translate what surrounds the pods: storage, the Service, network policies, monitoring and backups."""
+
+from __future__ import annotations
+
+import re
+
+from cluster.importer.draft import Draft
+from cluster.importer.pods import metadata
+from cluster.importer.values import at, is_on, text
+from synth.settings import Settings
+from synth.settings.postgres import MIN_STORAGE
+from synth.settings.quantity import MEMORY, memory_bytes
+
+__all__ = ["translate_services"]
+
+CLAIMS_ADDRESS = re.compile(
+    r"hostname|-name\b|label-name|ip-?address|ips?\"|ipv[46]|eip-alloc", re.IGNORECASE
+)
+"""Annotations that bind a load balancer to an address or a name, which only one Service can have."""
+
+
+def translate_services(draft: Draft) -> None:
+    """Translate these values."""
+    key, domain = draft.take("clusterDomain")
+    if at(draft.release.values, key) or domain != Settings.cluster_domain:
+        draft.set("cluster_domain", text(domain), key)
+    _storage(draft)
+    _service(draft)
+    _network_policies(draft)
+    _monitoring(draft)
+    key, is_enabled = draft.take("backup.enabled")
+    if is_on(is_enabled):
+        draft.set(
+            "backup.kind", "volume", key, why="with point-in-time recovery instead of dumps; prefer a bucket"
+        )
+        _size(draft, "backup.cronjob.storage.size", "backup.size")
+    else:
+        draft.notes.append("There are no backups until you set `backup`; see docs/how-to/backups.md.")
+
+
+def _storage(draft: Draft) -> None:
+    _size(draft, "persistence.size", "storage.size", "allow for WAL and twice the data")
+    key, name = draft.take("global.storageClass", "persistence.storageClass", "global.defaultStorageClass")
+    if name == "-":
+        draft.remark(key, "unsupported", "volumes need a StorageClass; name one in storage.class_name")
+    elif name:
+        draft.set("storage.class_name", text(name), key)
+    if text(at(draft.release.values, "persistence.enabled")) == "false":
+        draft.remark("persistence.enabled", "unsupported", "every instance has a persistent volume")
+        draft.notes.append(
+            "The chart has no volumes, so restarting its pods deletes the data: dump it first."
+        )
+
+
+def _size(draft: Draft, source: str, setting: str, why: str = "") -> None:
+    key, size = draft.take(source)
+    if MEMORY.fullmatch(text(size)) and memory_bytes(text(size)) < memory_bytes(MIN_STORAGE):
+        size, why = MIN_STORAGE, "the minimum"
+    draft.set(setting, text(size), key, why=why)
+
+
+def _service(draft: Draft) -> None:
+    key, port = draft.number("service.port", "service.ports.postgresql")
+    if port not in (None, 5432):
+        draft.remark(key, "unsupported", "the Services use the port 5432; change it in the application")
+    key, kind = draft.take("service.type")
+    if kind == "ClusterIP":
+        return
+    draft.set(
+        "pgpool.service_type", text(kind), key, why="the Service pgpool-external, which gets a new address"
+    )
+    key, policy = draft.take("service.externalTrafficPolicy")
+    draft.set("pgpool.external_traffic", text(policy), key)
+    key, ranges = draft.take("service.loadBalancerSourceRanges")
+    if ranges and kind == "LoadBalancer":
+        draft.set("pgpool.source_ranges", ranges, key)
+    for source in ("service.annotations", "pgpool.serviceAnnotations"):
+        metadata(draft, source, "pgpool.service_annotations")
+    for setting in [one for one in draft.entries if one.startswith("pgpool.service_annotations.")]:
+        if CLAIMS_ADDRESS.search(setting):
+            why = "the chart's Service has this address; add it to pgpool.service_annotations once that is deleted"
+            draft.refuse(setting, why)
+
+
+def _network_policies(draft: Draft) -> None:
+    """Translate policies that restrict clients. Those that admit every client are the chart's default."""
+    values = draft.release.values
+    for key, default in (
+        ("networkPolicy", False),
+        ("pgpool.networkPolicy", True),
+        ("postgresql.networkPolicy", True),
+    ):
+        is_enabled = at(values, f"{key}.enabled")
+        if (
+            is_on(default if is_enabled is None else is_enabled)
+            and text(at(values, f"{key}.allowExternal")) == "false"
+        ):
+            draft.set("network.policies", "all", key, why="list the clients' namespaces in network.clients")
+            if namespace := draft.value("namespace"):
+                draft.set("network.clients", [namespace], key)
+            draft.notes.append(f"The chart's {key} must admit kube-flask's pods during the move.")
+
+
+def _monitoring(draft: Draft) -> None:
+    key, is_enabled = draft.take("metrics.enabled")
+    if not is_on(is_enabled):
+        return
+    draft.set("monitoring.exporter", True, key)
+    key, is_enabled = draft.take("metrics.serviceMonitor.enabled")
+    if is_on(is_enabled):
+        draft.set("monitoring.pod_monitor", True, key)
+        # The chart puts `selector` into the ServiceMonitor's labels too.
+        for name in ("selector", "labels"):
+            metadata(draft, f"metrics.serviceMonitor.{name}", "monitoring.labels")

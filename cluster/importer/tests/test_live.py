@@ -1,0 +1,103 @@
+"""A running release is read from its objects, without a Helm release Secret."""
+
+import pytest
+import yaml
+
+from cluster.importer.live import live_release
+from cluster.kubectl import KubectlError
+from synth.settings.sources import UsageError
+
+OBJECTS = """
+kind: StatefulSet
+metadata:
+  name: git-db-postgresql
+  namespace: web
+  labels: {app.kubernetes.io/instance: application, helm.sh/chart: db-16.3.4}
+spec:
+  replicas: 5
+  volumeClaimTemplates: [{spec: {storageClassName: fast, resources: {requests: {storage: 20Gi}}}}]
+  template:
+    metadata: {labels: {app.kubernetes.io/instance: git, role: data, team: a}}
+    spec:
+      containers:
+        - name: postgresql
+          image: example.org/postgresql-repmgr:16.4.0-debian-12-r1
+          resources: {requests: {cpu: 250m, memory: 256Mi}, limits: {cpu: 375m, memory: 384Mi}}
+          env:
+            - {name: REPMGR_PARTNER_NODES, value: a}
+            - {name: POSTGRES_USER, value: gitea}
+            - {name: POSTGRES_PASSWORD, value: hunter2}
+            - {name: POSTGRESQL_MAX_CONNECTIONS, value: "300"}
+            - {name: POSTGRESQL_TIMEZONE, value: UTC}
+      volumes:
+        - {name: postgresql-creds, secret: {secretName: login}}
+        - {name: postgresql-extended-config, configMap: {name: more}}
+---
+{kind: ConfigMap, metadata: {name: more}, data: {override.conf: work_mem = 8MB}}
+---
+{kind: Service, metadata: {name: git-db-pgpool}, spec: {selector: {a: b}}}
+---
+kind: Deployment
+metadata: {name: git-db-pgpool}
+spec:
+  replicas: 2
+  template:
+    spec:
+      containers:
+        - name: pgpool
+          env: [{name: PGPOOL_POSTGRES_CUSTOM_USERS, valueFrom: {secretKeyRef: {name: users}}}]
+---
+{kind: StatefulSet, metadata: {name: plain-postgresql, namespace: web}}
+"""
+
+
+class Cluster:
+    def get(self, kinds, scope):
+        return {"items": [one for one in yaml.safe_load_all(OBJECTS) if one["kind"].lower() in kinds]}
+
+    def try_run(self, *arguments):
+        assert arguments[:4] == ("get", "secret", "users", "--namespace=web")
+        return "report"
+
+
+@pytest.mark.parametrize("name", ["git", "application", "git-db"])
+def test_the_objects_give_the_values(name):
+    release = live_release(Cluster(), name, "")
+    assert (release.name, release.namespace, release.major, release.pgpool_labels) == (
+        "git",
+        "web",
+        16,
+        {"a": "b"},
+    )
+    assert release.values == {
+        "fullnameOverride": "git-db",
+        "persistence": {"size": "20Gi", "storageClass": "fast"},
+        "pgpool": {"replicaCount": 2, "customUsersSecret": "users", "customUsers": {"usernames": "report"}},
+        "postgresql": {
+            "replicaCount": 5,
+            "username": "gitea",
+            "existingSecret": "login",
+            "image": {"tag": "16.4.0-debian-12-r1"},
+            "podLabels": {"team": "a"},
+            "resourcesPreset": "micro",
+            "maxConnections": "300",
+            "extraEnvVars": [{"name": "POSTGRESQL_TIMEZONE", "value": "UTC"}],
+            "extendedConf": "work_mem = 8MB",
+        },
+    }
+
+
+def test_an_unknown_release_gets_those_that_exist():
+    with pytest.raises(
+        UsageError, match=r"no release plain .*; choose from --release git-db --namespace web$"
+    ):
+        live_release(Cluster(), "plain", "web")
+
+
+def test_a_refusal_of_the_cluster_is_one_error():
+    class Refusing:
+        def get(self, *arguments):
+            raise KubectlError(arguments, "forbidden")
+
+    with pytest.raises(UsageError, match="cannot read the release git: forbidden"):
+        live_release(Refusing(), "git", "web")

@@ -1,0 +1,198 @@
+"""Values become valid settings, and every key gets a verdict."""
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+from cluster.importer.next_steps import next_steps, source_values
+from cluster.importer.release import Release
+from cluster.importer.report import remarks_of, report
+from cluster.importer.translate import translate
+from cluster.importer.values import leaves, parents
+from synth.settings.load import from_mapping
+
+SHOP = "postgresql: {username: shop, database: shop}"
+
+
+def translated(text, **release):
+    draft = translate(
+        Release(yaml.safe_load(text), "values.yaml", **{"name": "old", "namespace": "web"} | release)
+    )
+    return draft, from_mapping(draft.settings(), lambda line: None)
+
+
+def test_a_release_gets_its_move_and_keeps_its_names():
+    draft, _ = translated(f"global: {{{SHOP}}}\npostgresql: {{username: ignored}}")
+    secret = "old-postgresql-ha-postgresql"
+    assert draft.settings() == {
+        "namespace": "web",
+        "todo": {"enabled": False},
+        "databases": {"shop": {}},
+        "roles": {
+            "shop": {
+                "createdb": True,
+                "password_from": {"secret": secret, "key": "password"},
+                "secret_name": secret,
+            }
+        },
+        "postgres": {"nodes": 3},
+        "pgpool": {"replicas": 2, "extra_service": "old-postgresql-ha-pgpool"},
+        "anti_affinity": "soft",
+        "storage": {"size": "8Gi"},
+        "move": {
+            "from": "host=old-postgresql-ha-postgresql-headless.web.svc.cluster.local user=postgres",
+            "secret": secret,
+            "secret_key": "postgres-password",
+            "service_selector": {
+                "app.kubernetes.io/name": "postgresql-ha",
+                "app.kubernetes.io/instance": "old",
+                "app.kubernetes.io/component": "pgpool",
+            },
+        },
+    }
+
+
+SETTINGS = {
+    "postgresql: {replicaCount: 2}": {"postgres.nodes": 3},
+    "postgresql: {replicaCount: '1'}": {"postgres.nodes": 1, "pgpool.replicas": 1},
+    "{}": {"move.databases": {"app": "postgres"}, "move.secret_key": "password", "move.create_owner": True},
+    "postgresql: {database: shop}": {"databases": {"shop": {"owner": "app"}}, "move.databases": None},
+    "postgresql: {username: shop, database: Shop}": {"move.databases": {"shop": "Shop"}},
+    "postgresql: {username: Shop}": {"databases": None, "move": None},
+    "postgresql: {existingSecret: login}": {
+        "roles.app.password_from.secret": "login",
+        "roles.app.secret_name": None,
+    },
+    "postgresqlImage: {tag: 14.1.0}": {"roles.app.secret_keys": {"postgresql-password": "password"}},
+    "postgresqlImage: {debug: true}": {"move": None},
+    "postgresql: {image: {tag: 11.9.0}}": {"move": None, "pgpool.extra_service": None},
+    "postgresql: {image: {tag: 18.0.0}}": {"postgres.version": 18},
+    "fullnameOverride: postgres": {"name": "new", "pgpool.extra_service": "postgres-pgpool"},
+    "{namespaceOverride: db, clusterDomain: a.b, postgresql: {containerPort: 5544}}": {
+        "move.from": "host=old-postgresql-ha-postgresql-headless.db.svc.a.b port=5544 user=postgres"
+    },
+    "pgpool: {customUsers: {usernames: report}}": {"roles.report.password_from.key": "passwords"},
+    "pgpool: {customUsers: {usernames: 'a;b'}}": {"roles.a": {}, "roles.b": {}},
+    'postgresql: {initdbScripts: {a.sql: "-- CREATE USER no;\\ncreate user Bi; CREATE DATABASE bi_db OWNER bi;"}}': {
+        "roles.no": None,
+        "databases.bi_db.owner": "bi",
+        "move.databases": {"app": "postgres", "bi_db": "bi_db"},
+    },
+    "postgresql: {initdbScripts: {a.sql: 'CREATE ROLE a; CREATE ROLE b WITH LOGIN CREATEROLE;'}}": {
+        "roles.a": {"login": False, "databases": ["app"]},
+        "roles.b": {"createrole": True, "databases": ["app"]},
+    },
+    "{global: {defaultStorageClass: a}, persistence: {storageClass: b, size: 1Gi}}": {
+        "storage": {"size": "3Gi", "class_name": "b"}
+    },
+    "postgresql: {maxConnections: 9, extendedConf: \"max_connections=400\\nshared_buffers = '1GB' # a\\nfsync off\"}": {
+        "postgres.parameters": {"max_connections": 400},
+        "postgres.shared_buffers_mb": 1024,
+    },
+    "postgresql: {extraEnvVars: [{name: POSTGRESQL_TIMEZONE, value: UTC}], extendedConf: {workMem: 8MB}}": {
+        "postgres.parameters": {"timezone": "UTC", "work_mem": "8MB"}
+    },
+    "postgresql: {maxConnections: 5000}": {"postgres.resources.memory_limit": "10688Mi"},
+    "postgresql: {resources: {limits: {memory: 256Mi}}}": {
+        "postgres.resources": {"memory": "256Mi", "memory_limit": "704Mi"}
+    },
+    "postgresql: {resources: {limits: {memory: 8Gi}}}": {"postgres.parameters": None},
+    "postgresql: {resources: {requests: {memory: 1GB, cpu: 1}}}": {"postgres.resources": {"cpu": "1"}},
+    "postgresql: {resourcesPreset: large}": {"postgres.resources.memory": "2Gi"},
+    "postgresql: {podAntiAffinityPreset: hard}": {"anti_affinity": "hard"},
+    "postgresql: {podLabels: {app.kubernetes.io/part-of: a, team: 1}}": {
+        "postgres.pods.labels": {"team": "1"}
+    },
+    "service: {type: LoadBalancer, annotations: {metallb.io/loadBalancerIPs: 10.0.0.1, a/internal: true}}": {
+        "pgpool.service_annotations": {"a/internal": "true"}
+    },
+    "pgpool: {networkPolicy: {allowExternal: false}}": {"network": {"policies": "all", "clients": ["web"]}},
+    "networkPolicy: {allowExternal: false}": {"network": None},
+    "metrics: {serviceMonitor: {enabled: true}}": {"monitoring": None},
+    "backup: {enabled: true}": {"backup": {"kind": "volume", "size": "8Gi"}},
+}
+
+
+@pytest.mark.parametrize("text", SETTINGS)
+def test_values_give_these_valid_settings_and_each_key_is_listed(text):
+    draft, _ = translated(text)
+    assert {name: draft.value(name) for name in SETTINGS[text]} == SETTINGS[text]
+    listed = report(draft, [], [])
+    assert all(any(one in listed for one in parents(key)) for key, _ in leaves(draft.release.values))
+
+
+@pytest.mark.parametrize(("children", "poolers"), [(32, 1), (64, 2), (100, 3), (500, 2)])
+def test_each_pooler_accepts_as_many_clients_as_before(children, poolers):
+    _, settings = translated(f"pgpool: {{numInitChildren: {children}, replicaCount: {poolers}}}")
+    assert children <= settings.num_init_children < children + 15
+
+
+@pytest.mark.parametrize(
+    ("text", "verdict", "why"),
+    [
+        ("ldap: {enabled: true}", "unsupported", "log in with the passwords"),
+        ("ldap: {uri: a}", "unnecessary", "not enabled"),
+        ("postgresql: {pgHbaTrustAll: true}", "unsupported", "needs a password"),
+        ("postgresql: {pgHbaTrustAll: false}", "unnecessary", "not enabled"),
+        ("postgresql: {pgHbaConfiguration: host all all 0.0.0.0/0 md5}", "unnecessary", "from anywhere"),
+        (
+            "postgresql: {pgHbaConfiguration: hostssl all all 10.0.0.0/8 md5}",
+            "unsupported",
+            "restricts logins",
+        ),
+        (
+            "postgresql: {extendedConf: synchronous_commit = remote_apply}",
+            "unsupported",
+            "read their own writes",
+        ),
+        ("postgresql: {sharedPreloadLibraries: 'pgaudit, repmgr'}", "unnecessary", "always loaded"),
+        ("postgresql: {sharedPreloadLibraries: pg_cron}", "unsupported", "postgresql-17-cron"),
+        ("postgresql: {replicaCount: three}", "unsupported", "not a whole number"),
+        ("postgresql: {podAntiAffinitypreset: hard}", "unnecessary", "no such value"),
+        ("service: {ports: {postgresql: 5555}}", "unsupported", "port 5432"),
+        ("witness: {sidecars: [a]}", "unnecessary", "need no witness"),
+    ],
+)
+def test_a_key_without_a_setting_has_its_reason(text, verdict, why):
+    [remark] = remarks_of(translated(text)[0])
+    assert remark.verdict == verdict
+    assert why in remark.why
+
+
+def test_no_password_reaches_the_settings_or_the_report():
+    draft, _ = translated("""
+    global: {postgresql: {password: hunter2}, pgpool: {adminPassword: hunter2}}
+    commonAnnotations: {a/url: "postgres://a:hunter2@b/c", a/api-key: hunter2}
+    ldap: {enabled: true, bindpw: hunter2}
+    pgpool: {customUsers: {usernames: a, passwords: hunter2}, sidecars: [{env: [{name: A, value: hunter2}]}]}
+    postgresql:
+      postgresPassword: hunter2
+      extraEnvVars: [{name: A, value: hunter2}]
+      initdbScripts: {a.sql: "CREATE USER b PASSWORD 'hunter2'"}
+      pgHbaConfiguration: host all all all ldap ldapbindpasswd=hunter2
+      extendedConf: |
+        app.jwt_secret = hunter2
+        app.dsn = 'host=a password=hunter2'
+        primary_conninfo = 'password=hunter2'
+        broken = password hunter2
+    """)
+    assert "hunter2" not in f"{draft.settings()} {report(draft, [], next_steps(draft, Path('my.yaml')))}"
+
+
+def test_without_the_releases_name_there_is_no_move():
+    draft, _ = translated(SHOP, name="")
+    assert (draft.value("move"), draft.value("roles")) == (None, {"shop": {"createdb": True}})
+    assert "--release NAME" in report(draft, [], [])
+
+
+def test_the_steps_give_the_old_charts_values_under_its_key():
+    draft, _ = translated("{metrics: {enabled: true}, pgpool: {customUsers: {usernames: a}}}", key="gitea.db")
+    lines = "\n".join(next_steps(draft, Path("my.yaml"))).splitlines()
+    blocks = yaml.safe_load_all("\n".join(one if one.startswith(" " * 6) else "---" for one in lines))
+    first, second = (one["gitea"]["db"] for one in blocks if one)
+    assert (first, second) == (source_values(draft), {"pgpool": {"replicaCount": 0}})
+    assert first["postgresql"]["extendedConf"] == "wal_level = logical\nmax_slot_wal_keep_size = 4096MB\n"
+    assert first["metrics"] == {"enabled": False}
+    assert "Give the application the user app and the database app" in " ".join(lines)
+    assert "Remove move and roles.a.password_from from my.yaml" in " ".join(lines)

@@ -1,0 +1,33 @@
+"""Translate a release into valid settings."""
+
+from __future__ import annotations
+
+from cluster.importer.databases import translate_databases
+from cluster.importer.draft import Draft
+from cluster.importer.fit import fit
+from cluster.importer.migration import translate_migration
+from cluster.importer.parameters import translate_configuration
+from cluster.importer.pods import translate_pods
+from cluster.importer.release import Release
+from cluster.importer.services import translate_services
+from synth.settings.value_types import DNS_LABEL
+
+__all__ = ["translate"]
+
+
+def translate(release: Release) -> Draft:
+    """Return the settings for the release, with the reasons. Raises UsageError."""
+    draft = Draft(release)
+    key, override = draft.take("namespaceOverride")
+    if DNS_LABEL.fullmatch(namespace := str(override or release.namespace)):
+        draft.set("namespace", namespace, *([key] if override else []))
+    elif override:
+        draft.remark(key, "unsupported", "it is not the name of a namespace")
+    draft.set("todo.enabled", False)
+    databases = translate_databases(draft)
+    translate_pods(draft)
+    translate_configuration(draft)
+    translate_services(draft)
+    translate_migration(draft, databases)
+    fit(draft)
+    return draft
