@@ -1,4 +1,4 @@
-"""Migrate databases from another PostgreSQL server, with logical replication and a switch in PgBouncer.
+"""Migrate databases from another PostgreSQL server, with logical replication and a switch in the pooler pods.
 
 Only a deployment with the setting `move` imports this package. The terms:
 

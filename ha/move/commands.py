@@ -67,7 +67,7 @@ def _start_over(move: Context, state: State) -> str:
     with Scope(STEP_S) as scope:
         if blockers := move.why_occupied(scope, state.databases):
             raise MoveError(blockers[0])
-    # Keep the address, so that PgBouncer's clients stay on the source.
+    # Keep the address, so that the pooler pods' clients stay on the source.
     move.save(State(state.name, state.databases, "checking", move.memory.lineage, state.address, state.roles))
     return "starting from the beginning"
 
@@ -126,7 +126,7 @@ def _switch(move: Context, *, disconnect: bool) -> str:
 def _commit(
     move: Context, scope: Scope, state: State, replica: Replica, poolers: list[str]
 ) -> tuple[Switch, float]:
-    """Close the source and open the target. Return the switch, and when PgBouncer began to hold its clients."""
+    """Close the source and open the target. Return the switch, and when the hold of the clients began."""
     switch = Switch(scope, replica, move.target, move.announce)
     state = move.save(replace(state, phase="switching", closed=switch.check(state.roles)))
     began = drain(move.platform.poolers, poolers, move.hold)
@@ -162,9 +162,8 @@ def _require_ready(move: Context, scope: Scope, *, disconnect: bool) -> list[str
             " Point them here, or add --disconnect"
         )
     verifiers = dict(move.target.admin(scope).rows("SELECT rolname, rolpassword FROM pg_authid"))
-    groups = {name for name, one in move.platform.declared().roles.items() if not one.login}
     for role, (password, _) in move.logins(state).items():
-        if role not in groups and not fits_verifier(password, verifiers.get(role)):
+        if role not in move.groups() and not fits_verifier(password, verifiers.get(role)):
             raise MoveError(
                 f"the role {role} does not have the password of its Secret here yet; see `ha status`"
             )

@@ -113,10 +113,12 @@ class Context:
         return self.state
 
     def save(self, state: State, *, open_roles: bool = False) -> State:
-        """Write the state, wait for the standbys, and return it."""
+        """Write the state, wait for the standbys, and return it. `open_roles` gives LOGIN to all but group roles."""
         assert self._home is not None
+        groups = self.groups()
+        opened = [role for role in state.roles if open_roles and role not in groups]
         try:
-            states.save(self._home, state, open_roles=open_roles)
+            states.save(self._home, state, opened=opened)
         except ERRORS:
             self.is_known = False
             raise
@@ -159,6 +161,10 @@ class Context:
             for name, role in self.platform.declared().roles.items()
             if (theirs := [state.databases[one] for one in role.databases if one in state.databases])
         }
+
+    def groups(self) -> set[str]:
+        """Return the declared roles that have no login."""
+        return {name for name, role in self.platform.declared().roles.items() if not role.login}
 
     def forget_replica(self) -> None:
         """Stop the work on this agent's copy, which the next step then discards."""

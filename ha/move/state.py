@@ -92,7 +92,7 @@ def next_step(state: State | None, databases: Mapping[str, str], lineage: str, *
 
 
 def route(state: State | None, lineage: str, port: int, *, hold: bool) -> dict[str, Any]:
-    """Return where PgBouncer sends the moving databases' clients (ha/pgpool/move_route.py). Empty means the target."""
+    """Return where the pooler pods lead the moving databases' clients (ha/pgpool/move_route.py). Empty means here."""
     if state is None or state.phase == "switched" or not state.address:
         return {}
     if state.lineage not in ("", lineage):
@@ -110,9 +110,9 @@ def load(home: Session) -> State | None:
     return State(**{key: value for key, value in found[0][0].items() if key in known}) if found else None
 
 
-def save(home: Session, state: State, *, open_roles: bool = False) -> None:
-    """Write the state. With `open_roles`, the same transaction lets the applications' roles log in."""
-    logins = "".join(f"ALTER ROLE {quoted(role)} LOGIN; " for role in state.roles if open_roles)
+def save(home: Session, state: State, *, opened: Sequence[str] = ()) -> None:
+    """Write the state. The same transaction lets the roles in `opened` log in."""
+    logins = "".join(f"ALTER ROLE {quoted(role)} LOGIN; " for role in opened)
     _commit(home, logins.replace("%", "%%") + SAVE, (json.dumps(asdict(state)),))
 
 

@@ -49,7 +49,7 @@ def run_step(move: Context, scope: Scope) -> list[str]:
 
 
 def _track_source(move: Context, scope: Scope, state: State) -> list[str]:
-    """After `ha move stop`, PgBouncer's clients still have to follow a failover of the source."""
+    """After `ha move stop`, the pooler pods' clients still have to follow a failover of the source."""
     if state.lineage in ("", move.memory.lineage):
         move.locate(scope, state)
     return []

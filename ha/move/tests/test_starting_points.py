@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from ha.databases.declared import Role
 from ha.move.state import State
 from ha.move.tests.servers import PASSWORDS, rows
 from ha.move.tests.test_move_with_servers import LEDGER, LEFTOVERS, ids
@@ -47,6 +48,18 @@ def test_an_application_that_logs_in_as_postgres_gets_an_ordinary_owner(move):
             "ALTER TABLE ledger ADD more int; CREATE TABLE next (); CREATE TABLE app.next (); CALL p(f())",
         )
         assert rows(session, "SELECT pg_has_role('postgres', 'MEMBER')") == [(False,)]
+
+
+def test_a_group_role_keeps_its_table_and_gets_no_login(move):
+    for side in (move.source, move.target):
+        side.sql("CREATE ROLE team", "postgres")
+    move.source.sql(f"{LEDGER}; RESET ROLE; ALTER TABLE ledger OWNER TO team")
+    roles = {**move.declared.roles, "team": Role(databases=("shop",), login=False)}
+    move.declared = replace(move.declared, roles=roles)
+    move.until_ready()
+    assert move.switch()["equal"]
+    owner = "SELECT rolname, rolcanlogin FROM pg_class JOIN pg_roles r ON r.oid = relowner WHERE relname = 'ledger'"
+    assert (move.target.sql(owner), move.target.is_open) == ([("team", False)], True)
 
 
 @pytest.mark.parametrize("phase", ["following", "switching", "switched"])
