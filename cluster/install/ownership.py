@@ -8,8 +8,9 @@ from collections.abc import Mapping, Sequence
 
 from cluster.install import objects
 from cluster.install.objects import Key, Object
+from cluster.operations.installation import HELM_RELEASE
 
-__all__ = ["foreign", "with_foreign_metadata"]
+__all__ = ["foreign", "helm_release", "with_foreign_metadata"]
 
 RECOMMENDED = "app.kubernetes.io/"
 PART_OF = f"{RECOMMENDED}part-of"
@@ -28,6 +29,12 @@ def foreign(wanted: Sequence[Object], live: Mapping[Key, Object]) -> list[Key]:
         and key.kind != "Namespace"
         and _labels(live[key]).get(PART_OF) != _labels(one).get(PART_OF)
     ]
+
+
+def helm_release(live: Mapping[Key, Object]) -> str:
+    """Return the Helm release that manages the installation's objects, or ''. A Namespace may be an application's."""
+    ours = (one for key, one in live.items() if key.kind != "Namespace")
+    return next(filter(None, (one["metadata"].get("annotations", {}).get(HELM_RELEASE) for one in ours)), "")
 
 
 def with_foreign_metadata(wanted: Object, live: Object | None) -> Object:

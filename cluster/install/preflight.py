@@ -77,6 +77,7 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         _version(facts.version),
         _rights(facts, applied),
         _taken(foreign, settings),
+        _of_helm(ownership.helm_release(own)),
         *immutable.problems(applied, own),
         *map(deleted_secrets.problem, facts.deleted),
         _nodes(facts.nodes, settings),
@@ -170,6 +171,11 @@ def _taken(foreign: Sequence[Key], settings: Settings) -> Problem | None:
         "set another namespace, or the setting name, which prefixes every object; "
         f"to have an object overwritten, give it the label {ownership.PART_OF}={settings.part_of}",
     )
+
+
+def _of_helm(release: str) -> Problem | None:
+    remedy = "run kube-flask synth --format helm, and then helm upgrade"
+    return Problem(f"the Helm release {release} manages this installation", remedy) if release else None
 
 
 def _gone(facts: Facts, settings: Settings, wanted: Sequence[Object]) -> list[str]:

@@ -12,6 +12,7 @@ from cluster.shell import Shell, StepFailed, as_step_failure
 
 __all__ = [
     "CONFIG_MAP",
+    "HELM_RELEASE",
     "PART_OF",
     "SAVED_STATEFUL_SET",
     "STATEFUL_SET",
@@ -28,6 +29,8 @@ SAVED_STATEFUL_SET = "postgres-grow"
 CONFIG_MAP = "ha"
 """The agents' ConfigMap, by which an installation is found even if its StatefulSet has been deleted."""
 PART_OF = "app.kubernetes.io/part-of"
+HELM_RELEASE = "meta.helm.sh/release-name"
+"""The annotation that Helm puts on each object of a release."""
 
 
 @dataclass(frozen=True)

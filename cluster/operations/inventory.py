@@ -8,19 +8,20 @@ import json
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.diagnosis import Problem
-from cluster.operations.installation import CONFIG_MAP, Installation
+from cluster.operations.installation import CONFIG_MAP, HELM_RELEASE, Installation
 
 __all__ = ["NO_READY_POD", "Entry", "check", "compare"]
 
 Object = Mapping[str, Any]
 UNKNOWN_KIND = "the server doesn't have a resource type"
 APPLY = "apply the manifests again (kubectl apply --server-side -f dist)"
+UPGRADE = "run helm upgrade with the same chart and values"
 NO_READY_POD = "no ready pod"
 THREADS = 4
 
@@ -57,10 +58,13 @@ def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
             zip(resources, threads.map(partial(_existing, kubectl, entries), resources), strict=True)
         )
     secrets = json.loads(config.get("data", {}).get("objects.json", "{}")).get("secrets", {})
-    return [
+    found = [
         *_missing_secrets(installation, kubectl, secrets),
         *compare(entries, existing, kubectl.get("services,pods", installation.selector())["items"]),
     ]
+    if HELM_RELEASE in config.get("metadata", {}).get("annotations", {}):
+        return [replace(one, remedy=one.remedy.replace(APPLY, UPGRADE)) for one in found]
+    return found
 
 
 def _missing_secrets(

@@ -171,3 +171,11 @@ def test_rights_are_requested_by_the_resources_name():
         ("networking.k8s.io", "networkpolicies"),
         ("admissionregistration.k8s.io", "validatingadmissionpolicybindings"),
     }
+
+
+@pytest.mark.parametrize(("key", "count"), [(POSTGRES, 1), (Key("Namespace", "kube-flask", ""), 0)])
+def test_an_installation_of_helm_is_refused_but_not_its_namespace(key, count):
+    live = by_key(deepcopy(WANTED))
+    live[key]["metadata"]["annotations"]["meta.helm.sh/release-name"] = "db"
+    found = problems(replace(GOOD, live=live), Settings(), WANTED, "kubectl")
+    assert [one.what for one in found] == ["the Helm release db manages this installation"] * count
