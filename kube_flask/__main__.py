@@ -42,7 +42,7 @@ def parser() -> argparse.ArgumentParser:
     add("rotate", CLUSTER, "rotate passwords and tokens online, on any cluster")
     add("restore", CLUSTER, "restore one table or database beside the live data, on any cluster")
     add("site", CLUSTER, "show the active and the standby site, switch between them, or take over")
-    add("synth", SYNTH, "generate the Kubernetes manifests in dist/")
+    add("synth", SYNTH, "generate the Kubernetes manifests in dist/, or a Helm chart")
     add("images", CLUSTER, "build and push the images that the manifests use")
     add("settings", "synth.reference", "list every setting with its default and purpose")
     add("chaos", "chaos.cli", "inject faults into a database and check what its clients saw")
