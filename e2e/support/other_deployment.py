@@ -49,9 +49,11 @@ class OtherDeployment:
         every = [f"namespace={self.namespace}", f"name={self.name}", version, *tags, *sets]
         return [*SMALL, *(f"--set={one}" for one in every), f"--out={self.folder / self.out}"]
 
-    def synth(self, *sets: str) -> None:
+    def synth(self, *sets: str, options: Sequence[str] = ()) -> None:
         """Write the manifests."""
-        done = self._run(sys.executable, "-m", "synth", *self._options(sets), cwd=self.settings.root)
+        done = self._run(
+            sys.executable, "-m", "synth", *options, *self._options(sets), cwd=self.settings.root
+        )
         assert done.returncode == 0, done.stderr
 
     def apply(self, *sets: str) -> None:

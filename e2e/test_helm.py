@@ -1,0 +1,227 @@
+"""The generated chart on a cluster, with Helm 3 and 4: each test leaves the release healthy and with its data."""
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+
+from chaos.deadlines import DEADLINES
+from cluster.settings import Settings
+from e2e.support import helm
+from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
+from e2e.support.other_deployment import GUARDS, OtherDeployment
+from e2e.support.waiting import eventually
+from e2e.test_grow import GROWN_S, claims, expanding, grow, resize
+
+pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+
+TIMEOUT_S = 600
+WAIT = "--wait", f"--timeout={TIMEOUT_S}s"
+
+
+@dataclass
+class Release:
+    """The release `db`. `sets` are the settings that every version of its chart has."""
+
+    program: Path
+    deployment: OtherDeployment
+    sets: list[str]
+    rows: int = 0
+
+    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        settings = self.deployment.settings
+        where = f"--kubeconfig={settings.kubeconfig}", f"--kube-context={settings.context}"
+        command = [str(self.program), *arguments, *where, f"--namespace={settings.namespace}"]
+        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=2 * TIMEOUT_S)
+
+    def __call__(self, *arguments: str) -> str:
+        done = self.run(*arguments)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def chart(self, *sets: str) -> str:
+        self.deployment.synth(*self.sets, *sets, options=["--format=helm"])
+        return str(self.deployment.folder / self.deployment.out)
+
+    @property
+    def revision(self) -> str:
+        return self("get", "metadata", "db").partition("REVISION:")[2].split()[0]
+
+    def assert_serves(self) -> None:
+        """Assert that an application can write, and finds all that it wrote before."""
+        self.rows += 1
+        write = f"CREATE TABLE IF NOT EXISTS t (n int PRIMARY KEY); INSERT INTO t VALUES ({self.rows})"
+        statement = f"{write} ON CONFLICT DO NOTHING; SELECT count(*) FROM t"
+        count = eventually(lambda: self.deployment.as_client(statement), bool, within=DEADLINES.service)
+        assert int(count) == self.rows
+
+    def assert_healthy(self) -> None:
+        eventually(self.deployment.status, lambda done: done.returncode == 0, within=DEADLINES.healthy)
+        self.assert_serves()
+
+    def names(self, kind: str) -> set[str]:
+        return set(self.deployment("get", kind, "--output=name").split())
+
+    def instances(self) -> set[str]:
+        pods = self.deployment.kubectl.get("pods", "--selector=app.kubernetes.io/name=postgres")
+        return {pod["metadata"]["uid"] for pod in pods}
+
+    def assert_copied(self) -> None:
+        """Assert that the application's other namespace gets the role's password."""
+        password = "get", "secret/db-shop", "--output=jsonpath={.data.password}"
+        front = f"--namespace={self.deployment.namespace}-front"
+        original = self.deployment(*password)
+        eventually(lambda: self.deployment(*password, front), original.__eq__, within=DEADLINES.healthy)
+
+
+@pytest.fixture(autouse=True)
+def _leaves_it_healthy() -> None:
+    """Override the health check: these tests use only namespaces of their own."""
+
+
+@pytest.fixture(scope="module", params=helm.VERSIONS, ids="helm{}".format)
+def release(
+    request: pytest.FixtureRequest, settings: Settings, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Release]:
+    namespace = f"helm{request.param}"
+    own, front = replace(settings, namespace=namespace), f"{namespace}-front"
+    deployment = OtherDeployment(own, Kubectl(own), tmp_path_factory.mktemp("helm"), namespace, out="chart")
+    sets = ["databases.shop=", f"roles.shop.namespaces={front}"]
+    made = Release(helm.program(settings, request.param), deployment, sets)
+    deployment("create", "namespace", front)
+    try:
+        made("install", "db", made.chart(), "--create-namespace", *WAIT)
+        made.assert_serves()
+        yield made
+    finally:
+        made.run("uninstall", "db")
+        # No guard stays, which would keep the application's team from deleting its namespace.
+        deployment("delete", "namespace", namespace, front, "--ignore-not-found", "--wait=false")
+        deployment("delete", "pods", "--all", "--grace-period=1", "--wait=false")
+    eventually(
+        lambda: made.names("namespaces"),
+        lambda names: not names & {f"namespace/{namespace}", f"namespace/{front}"},
+        within=DEADLINES.healthy,
+    )
+    assert [name for name in made.names(GUARDS) if f"/{namespace}-" in name] == []
+
+
+def test_an_installed_release_passes_its_test_and_leaves_the_namespace_alone(release: Release) -> None:
+    assert release("test", "db", "--logs").count("PostgreSQL ") == 2
+    release.assert_healthy()
+    release.assert_copied()
+    release.deployment("delete", "namespace", release.deployment.namespace, "--dry-run=server")
+    refused = release.deployment.deploy(*release.sets, options=["--dry-run"])
+    assert refused.returncode == 1
+    assert "the Helm release db manages" in " ".join((refused.stdout + refused.stderr).split())
+
+
+def test_helm_test_and_status_notice_a_deleted_service_and_an_upgrade_restores_it(release: Release) -> None:
+    release.deployment("delete", "service/pgpool-rw")
+    assert release.run("test", "db").returncode != 0
+    assert "helm upgrade" in " ".join(release.deployment.status().stdout.split())
+    release("upgrade", "db", release.chart(), *WAIT)
+    release("test", "db")
+    release.assert_healthy()
+
+
+def test_an_upgrade_and_its_rollback_replace_pods_and_jobs(release: Release) -> None:
+    first, jobs, pods = release.revision, release.names("jobs"), release.instances()
+    hashed = {name for name in jobs if not name.rpartition("-")[2].isdigit()}
+    chart = release.chart("postgres.parameters.work_mem=7MB")
+    release("upgrade", "db", chart, "--set=imagePullSecrets={mirror}", *WAIT)
+    assert not release.instances() & pods
+    assert not release.names("jobs") & hashed
+    release.assert_serves()
+    assert release.deployment.as_client("SHOW work_mem") == "7MB"
+
+    release("rollback", "db", first, *WAIT)
+    assert release.names("jobs") >= hashed
+    release.assert_healthy()
+    assert release.deployment.as_client("SHOW work_mem") != "7MB"
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [("postgres.nodes=1", "cannot shrink to one instance"), ("secret=other", "whose cluster/secret is")],
+)
+def test_a_refused_upgrade_keeps_serving_and_is_undone(release: Release, setting: str, message: str) -> None:
+    good, pods = release.revision, release.instances()
+    assert message in release.run("upgrade", "db", release.chart(setting), *WAIT).stderr
+    release.assert_serves()
+    if release("version", "--short").startswith("v3."):
+        # Helm 3 refuses to roll back to a Job that exists, but that the failed revision lacks.
+        release("upgrade", "db", release.chart(), *WAIT)
+    else:
+        release("rollback", "db", good, *WAIT)
+    release.assert_healthy()
+    assert release.instances() == pods
+
+
+def test_volumes_grow_and_a_rollback_to_the_old_size_does_no_harm(release: Release) -> None:
+    small, kubectl = release.revision, release.deployment.kubectl
+    with (
+        expanding(kubectl, claims(kubectl)[0].storage_class),
+        grow(release.deployment.settings, "11Gi") as running,
+    ):
+
+        def ended() -> int | None:
+            resize(kubectl)
+            return running.poll()
+
+        try:
+            assert eventually(ended, lambda code: code is not None, within=GROWN_S) == 0
+        finally:
+            running.kill()
+    release.sets.append("storage.size=11Gi")
+    release("upgrade", "db", release.chart(), *WAIT)
+    large, pods = release.revision, release.instances()
+
+    assert "set storage.size back to 11Gi" in release.run("rollback", "db", small, *WAIT).stderr
+    release.assert_serves()
+    release("rollback", "db", large, *WAIT)
+    release.assert_healthy()
+    assert release.instances() == pods
+
+
+def test_an_upgrade_keeps_rotated_passwords(release: Release) -> None:
+    settings, read = release.deployment.settings, ("get", "secret/kube-flask", "--output=jsonpath={.data}")
+    before = release.deployment(*read)
+    where = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"
+    rotate = [sys.executable, "-m", "cluster", "rotate", *where, f"--namespace={settings.namespace}"]
+    subprocess.run(rotate, cwd=settings.root, check=True, timeout=TIMEOUT_S)
+    rotated = release.deployment(*read)
+    release("upgrade", "db", release.chart(), *WAIT)
+    assert release.deployment(*read) == rotated != before
+    release("test", "db")
+
+
+def test_a_reinstall_finds_the_data(release: Release) -> None:
+    release("uninstall", "db", *WAIT)
+    running = "get", "pods", NOT_JOB_PODS, "--field-selector=status.phase=Running", "--output=name"
+    eventually(lambda: release.deployment(*running), "".__eq__, within=DEADLINES.healthy)
+    release("install", "db", release.chart(), *WAIT)
+    release.assert_healthy()
+    release.assert_copied()
+
+
+@pytest.mark.parametrize("major", helm.VERSIONS, ids="helm{}".format)
+def test_helm_adopts_an_installation_of_kubectl(settings: Settings, tmp_path: Path, major: int) -> None:
+    own, sets = replace(settings, namespace=f"adopted{major}"), ["databases.shop=", "postgres.nodes=1"]
+    plain = OtherDeployment(own, Kubectl(own), tmp_path, own.namespace)
+    release = Release(helm.program(settings, major), replace(plain, out="chart"), sets)
+    try:
+        plain.apply(*sets)
+        release.assert_healthy()
+        force = ["--force-conflicts"] if major > 3 else []
+        release("install", "db", release.chart(), "--take-ownership", *force, *WAIT)
+        release.assert_healthy()
+        release("test", "db")
+        with pytest.raises(Refused, match="was not deleted"):
+            plain("delete", "namespace", own.namespace, "--dry-run=server")
+    finally:
+        plain("annotate", "namespace", own.namespace, "kube-flask/volumes=delete")
+        plain("delete", plain.files, "--ignore-not-found", "--wait=false")
