@@ -26,9 +26,13 @@ from synth.settings.ports import PORT
 __all__ = ["build_objects"]
 
 TEST = "helm-test"
-LOG_IN = (
-    'for url; do echo "$url"; psql --no-psqlrc --no-password --command="SELECT version()" -At "$url"; done'
-)
+LOG_IN = """\
+for url; do
+  echo "$url"
+  timeout 60 sh -c 'until psql --no-psqlrc --no-password -Atc "SELECT version()" "$0"; do sleep 3; done' "$url"
+done
+"""
+"""Each address gets a minute, because for 30 s after an install the DNS cache may still say that it does not exist."""
 
 
 class ClusterInRelease(PostgresCluster):
