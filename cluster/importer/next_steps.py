@@ -75,7 +75,11 @@ def source_values(draft: Draft) -> dict[str, Any]:
 
 def _application(draft: Draft) -> list[str]:
     changes = [f"the user {application_role(draft)}"] if draft.release.user == SUPERUSER else []
-    changes += [f"the database {new}" for new, old in draft.value("move.databases", {}).items() if new != old]
+    changes += [
+        f"the database {new} instead of {old}"
+        for new, old in draft.value("move.databases", {}).items()
+        if new != old
+    ]
     return (
         [f"   Give the application {' and '.join(changes)}; its host and password stay."] if changes else []
     )
