@@ -18,9 +18,11 @@ import contextlib
 import logging
 import os
 import signal
+import struct
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from ipaddress import ip_address
 from pathlib import Path
 
 from ha.base.process import process, send, socket_owners
@@ -30,6 +32,7 @@ __all__ = [
     "Socket",
     "StuckSessions",
     "Usage",
+    "connected_to",
     "count",
     "is_full",
     "open_sockets",
@@ -178,6 +181,18 @@ def open_sockets(proc: Path = PROC, tables: Iterable[str] = ("tcp", "tcp6")) -> 
     """Return the pod's TCP sockets. Each table costs milliseconds: the kernel scans the whole node's sockets."""
     files = [proc / "net" / name for name in tables]
     return [found for file in files if file.exists() for found in parse_sockets(file.read_text())]
+
+
+def connected_to(address: str, port: int, children: Iterable[int], proc: Path = PROC) -> set[int]:
+    """Return the client children that have a socket to this address and port, in any state."""
+    packed = ip_address(address).packed
+    # /proc/net/tcp prints each 32-bit word of an address as a number in the machine's byte order.
+    words = "".join(f"{word:08X}" for (word,) in struct.iter_unpack("=I", packed))
+    table = (proc / "net" / ("tcp" if len(packed) == 4 else "tcp6")).read_text()
+    rows = (line.split() for line in table.splitlines()[1:])
+    inodes = {int(row[9]) for row in rows if row[2] == f"{words}:{port:04X}"}
+    owner = socket_owners(client_children(children, proc), proc) if inodes else {}
+    return {owner[inode] for inode in inodes if inode in owner}
 
 
 def own_sockets() -> set[int]:

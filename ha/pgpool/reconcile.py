@@ -15,7 +15,8 @@ The log and the metric kube_flask_pool_actions_total refer to the rules by numbe
  7. A standby lags: send it no new sessions. Detach it only if its replay makes no progress.
  8. A standby is down or frozen, so that new sessions wait for it: detach it.
  9. (Not in use.)
-10. An instance has a new address, and sessions still use the old one: detach it. For the primary, restart pgpool.
+10. A standby has a new address, and sessions still use the old one: detach it. For the primary, rule 11 applies,
+    because a detach would start a search, and a restart would fail the logins that wait.
 11. A session hangs on a backend that is gone: kill that child process.
 12. The number of voting instances has changed: restart pgpool with the new list. The switchover terminates its sessions
     anyway. Before three become five, detach the standbys (`reads_spread` in config.py gives the reason).
@@ -262,7 +263,7 @@ def _deposed_primary(facts: PoolFacts) -> Iterator[Symptom]:
 
 
 def _primary(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
-    """Rules 1 to 3 and 10: pgpool has the wrong primary, no primary, or the primary's old address."""
+    """Rules 1 to 3: pgpool has the wrong primary, or none."""
     name = truth.name
     believed = view_primary(view)
     wanted = next((b for b in view if b.name == name), None)
@@ -281,11 +282,6 @@ def _primary(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
         why = f"pgpool has no primary although {name} is attached"
         yield Symptom("no primary for long", NO_PRIMARY_S, Action("restart", why, rule=3))
         yield from _start_search(view, truth, facts, why)
-    elif name in facts.moved:
-        # Restart instead of detaching. After a detach pgpool would search for a primary, and serve no client, until the
-        # next attach is allowed.
-        why = f"{name} has a new address and sessions still use the old one"
-        yield Symptom(f"{name} moved", 0, Action("restart", why, rule=10))
 
 
 def _start_search(view: View, truth: Node, facts: PoolFacts, why: str) -> Iterator[Symptom]:

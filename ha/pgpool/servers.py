@@ -18,7 +18,7 @@ from ha.base import twin_logins
 from ha.base.settings import MAX_VOTERS, Member, Settings
 from ha.net import tls
 from ha.net.hosts_file import Hosts, Names
-from ha.pgpool.children import StuckSessions, is_full, read_children
+from ha.pgpool.children import StuckSessions, connected_to, is_full, read_children
 from ha.pgpool.pcp import Pcp, PcpError
 from ha.pgpool.probe import Probe
 from ha.pgpool.status import UNKNOWN_EPOCH, Backend, Node, PoolFacts, view_primary
@@ -328,6 +328,7 @@ class Observer:
         self._servers = Servers(settings, self._names)
         self._stuck = StuckSessions(settings.port)
         self._memory = ViewHistory()
+        self._left_behind: set[int] = set()
         self._last: View = None
         self._viewed_at = self._checked_at = float("-inf")
         self._has_primary = True
@@ -387,6 +388,7 @@ class Observer:
             {m.name: self._names.of(m.name).address for m in self._settings.instances},
         )
         self._memory = record_view(self._memory, view, now_at, now)
+        left_behind = self._find_left_behind(now_at, children)
         since, addresses = self._memory.leaderless_since, self._memory.addresses
         silent_s, stuck = self.probe.silent_s, tuple[int, ...]()
         if now - self._checked_at >= every_s or self._stuck.has_suspects:
@@ -402,12 +404,24 @@ class Observer:
             doubt=self._names.dns_is_failing,
             avoided=avoided,
             moved=tuple(n for n, old in addresses.items() if now_at[n] and now_at[n] != old),
-            stuck=stuck,
+            stuck=tuple(sorted({*stuck, *left_behind})),
             recalled=recalled,
             full=silent_s > QUIET_S and is_full(read_children(children()), self._slots),
             believed=self._memory.believed,
             members=len(self._settings.members),
         )
+
+    def _find_left_behind(self, now_at: Mapping[str, str], children: Callable[[], list[int]]) -> set[int]:
+        """Return the living children that were connected to pgpool's primary when its address changed."""
+        name, known = self._memory.believed, self._memory.addresses
+        old, new = known.get(name), now_at.get(name)
+        if old and new and old != new:
+            # Search only once: the old address may belong to a standby by now, whose new sessions must stay.
+            self._left_behind |= connected_to(old, self._settings.port, children())
+            self._memory = replace(self._memory, addresses={**known, name: new})
+        if self._left_behind:
+            self._left_behind &= set(children())
+        return self._left_behind
 
     def _view(self) -> View:
         try:

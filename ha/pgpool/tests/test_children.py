@@ -25,6 +25,7 @@ from ha.pgpool.children import (
     StuckSessions,
     Usage,
     client_children,
+    connected_to,
     count,
     find_sleeping,
     find_stuck,
@@ -234,3 +235,10 @@ def test_only_a_sleeping_child_is_signalled_and_only_until_it_wakes(children: di
     sleeper = children["sleeps"]
     wake_sleeping(children.values, send_signal)
     assert signals == [(sleeper, signal.SIGUSR2)]
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "127.0.0.9"])
+def test_a_process_is_found_by_the_address_that_it_is_connected_to(address: str) -> None:
+    with socket.create_server(("127.0.0.9", 0)) as server, socket.create_connection(server.getsockname()):
+        found = connected_to(address, server.getsockname()[1], [os.getpid()])
+    assert found == ({os.getpid()} if address == "127.0.0.9" else set())

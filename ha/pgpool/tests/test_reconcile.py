@@ -144,7 +144,7 @@ def test_no_standby_is_detached_for_a_search_that_a_promotion_has_just_ended() -
     ("answers", "moved", "done"),
     [
         ("P1 S1 S1", "postgres-1", "detach postgres-1"),
-        ("P1 S1 S1", "postgres-0", "restart "),
+        ("P1 S1 S1", "postgres-0", "nothing "),
         ("P1 s1 S1", "postgres-1", "detach postgres-1"),
         ("S1 S1 S1", "postgres-1", "nothing "),
     ],

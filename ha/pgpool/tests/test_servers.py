@@ -272,3 +272,21 @@ def test_a_closed_session_wakes_the_loop_exactly_once(
     instances.query_all()
     assert not Wakeup().wait(0, instances.descriptors)
     instances.close()
+
+
+def test_only_the_sessions_on_the_primarys_former_address_are_terminated(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
+    observer._memory = ViewHistory(None, {"postgres-0": "10.0.0.1"}, "postgres-0")
+    connected = {"10.0.0.1": {7}, "10.0.0.9": {8}}
+    monkeypatch.setattr(servers, "connected_to", lambda address, *_: set(connected[address]))
+
+    def found(address: str, *children: int) -> set[int]:
+        return observer._find_left_behind({"postgres-0": address}, lambda: list(children))
+
+    assert found("10.0.0.1", 7, 8) == found("", 7, 8) == set()
+    assert found("10.0.0.9", 7, 8) == {7}
+    connected["10.0.0.1"].add(9)
+    assert found("10.0.0.9", 7, 8, 9) == {7}
+    assert found("10.0.0.9", 8, 9) == set()
