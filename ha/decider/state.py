@@ -71,6 +71,8 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
         State.PRIMARY: "is upgraded, or refused",
         State.DETACHED: "is not elected again",
         State.FOLLOWING: "is replaced",
+        State.CANDIDATE: "is abandoned in its election",
+        State.PROMOTING: "is abandoned in its promotion",
     },
     State.RESYNCING: {},
     State.INITIALIZING: {State.PROMOTING: "after initdb or a restore"},
