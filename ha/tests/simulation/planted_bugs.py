@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from ha.decider.decide import RULES
+from ha.decider.decide import RULES, finish_promotion
 from ha.decider.state import State
 from ha.failover.resync import Resync
 from ha.quorum.record import Epoch, Position
@@ -37,7 +37,7 @@ BUGS: dict[str, dict[str, Any]] = {
     # A primary that has lost a database stays primary.
     "damaged-primary": {"DAMAGED_S": math.inf},
     # A crashed primary finishes its start although it has been replaced.
-    "deposed-start": {"why_superseded": lambda _: None},
+    "deposed-start": {"RULES": {**RULES, State.PROMOTING: (finish_promotion,)}},
     # pg_rewind goes on after SIGTERM.
     "deaf-rewind": {"REWIND_GRACE_S": math.inf},
     # `ha unlock` refuses the standby of a single instance.
