@@ -24,6 +24,8 @@ __all__ = ["add_move_forwarder", "forwarder_selector"]
 NAME = "move-forwarder"
 TARGET_PORT = "postgresql"
 """The name by which Bitnami's Service refers to its pods' port."""
+PRUNE_LAST = {"argocd.argoproj.io/sync-options": "PruneLast=true"}
+"""Otherwise Argo CD deletes these pods before it points the Service at the pooler pods."""
 DRAIN_S = 5
 """How long a terminating pod accepts sessions, because kube-proxy learns of its termination late."""
 
@@ -55,7 +57,12 @@ def add_move_forwarder(chart: Construct, settings: Settings) -> None:
         progress_deadline_seconds=progress_deadline_s(settings),
         template=template,
     )
-    k8s.KubeDeployment(chart, NAME, metadata=object_metadata(settings, NAME), spec=spec)
+    meta = object_metadata(settings, NAME)
+    annotations = {**(meta.annotations or {}), **PRUNE_LAST}
+    meta = k8s.ObjectMeta(
+        name=meta.name, namespace=meta.namespace, labels=meta.labels, annotations=annotations
+    )
+    k8s.KubeDeployment(chart, NAME, metadata=meta, spec=spec)
 
 
 def _container(settings: Settings) -> k8s.Container:

@@ -120,6 +120,7 @@ def test_the_forwarder_joins_the_old_service_in_place_of_the_extra_service(tmp_p
     assert "old-pgpool" not in [one["metadata"]["name"] for one in made.docs]
     [forwarder] = [one for one in made.pods if one.labels.get("app") == "old"]
     assert forwarder.container["ports"] == [{"name": "postgresql", "containerPort": 5432}]
+    assert "PruneLast=true" in forwarder.owner["metadata"]["annotations"].values()
     assert not forwarder.spec["automountServiceAccountToken"]
     assert forwarder.container["args"][-1] == str(RELAY_PORT)
     assert RELAY_PORT in [one["port"] for one in made.one("Service", "pgpool-rw")["spec"]["ports"]]
