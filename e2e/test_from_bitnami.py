@@ -1,4 +1,4 @@
-"""Migrates a database from Bitnami's chart and back, with the unmodified commands of docs/how-to/bitnami.md."""
+"""Migrates a database from Bitnami's chart and back, with the unmodified commands of docs/how-to/dump.md."""
 
 import json
 import time
@@ -22,10 +22,9 @@ from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
-PAGE = sections(ROOT / "docs" / "how-to" / "bitnami.md")
+PAGE = sections(ROOT / "docs" / "how-to" / "dump.md")
 DECLARE, PASSWORDS, BETWEEN, REHEARSE, MOVE, CHECK, START = (h for h in PAGE if h[0].isdigit())
 BACK = "Roll back"
-PAGE[PASSWORDS] = sections(ROOT / "docs" / "how-to" / "move.md")["3. Copy the passwords"]
 LAYOUT = Path(__file__).parent / "clients" / "bitnami.yaml"
 WEB = "web"
 OLD = "old-postgresql-ha-postgresql-0"
@@ -52,6 +51,12 @@ FILL = (
     "SELECT nextval('invoice'), nextval('invoice')",
     "GRANT SELECT ON orders, spent TO report",
 )
+VARIABLES = {
+    "envFrom": [{"configMapRef": {"name": "shop"}}],
+    "env": [{"name": "PGHOST", "value": "old-postgresql-ha-pgpool"}, {"name": "CURRENCY", "value": "EUR"}],
+}
+OWN_VARIABLES = {"spec": {"template": {"spec": {"containers": [{"name": "shop", **VARIABLES}]}}}}
+"""The manual's last step must replace the old host, and keep the other variables."""
 CONTENT = """
 SELECT json_build_object(
     'orders', count(*),
@@ -143,6 +148,9 @@ def test_a_database_migrates_from_bitnami_and_back(
         chart.psql("DELETE FROM notes")
 
     start, tidy_up = 0, 1
+    application = "deployment/shop", f"--namespace={WEB}"
+    kubectl("create", "configmap", "shop", f"--namespace={WEB}", "--from-literal=THEME=dark")
+    kubectl("patch", *application, f"--patch={json.dumps(OWN_VARIABLES)}")
     run_section(START, start)
     count_orders = (
         "exec",
@@ -156,6 +164,8 @@ def test_a_database_migrates_from_bitnami_and_back(
     eventually(
         lambda: kubectl(*count_orders).strip(), lambda seen: seen == str(ROWS), within=DEADLINES.healthy
     )
+
+    assert kubectl("exec", *application, "--", "printenv", "THEME", "CURRENCY").split() == ["dark", "EUR"]
 
     unwritten, written = 0, 1
     run_section(BACK, unwritten)
