@@ -59,6 +59,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--results", type=Path, metavar="FILE", help="also save each test's latest result in this JSON file"
     )
+    parser.addoption("--runs", type=int, default=1, help="how often test_applications.py kills each node")
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -16,7 +16,7 @@ from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support.argo_cd import Application, State, argo_cd
 from e2e.support.kubectl import Kubectl
-from e2e.support.other_deployment import GUARDS, OtherDeployment
+from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.version_images import load_newest
 from e2e.support.waiting import eventually
 from synth.settings.versions import DEFAULT, MAJORS
@@ -113,15 +113,6 @@ def documented_application(settings: Settings) -> Any:
     return manifest
 
 
-def uninstall(kubectl: Kubectl, namespace: str) -> None:
-    if kubectl("get", "namespace", namespace, "--ignore-not-found"):
-        kubectl("annotate", "namespace", namespace, "kube-flask/volumes=delete", "--overwrite")
-        kubectl("delete", "namespace", namespace, "--wait=false")
-        kubectl("delete", f"--namespace={namespace}", "pods", "--all", "--grace-period=1", "--wait=false")
-        ours = f"--selector=app.kubernetes.io/instance in ({namespace},renamed)"
-        kubectl("delete", GUARDS, ours, "--wait=false")
-
-
 @pytest.fixture(scope="module")
 def gitops(
     settings: Settings, kubectl: Kubectl, target: object, tmp_path_factory: pytest.TempPathFactory
@@ -141,7 +132,7 @@ def gitops(
             yield gitops
     finally:
         for namespace in (NAMESPACE, ELSEWHERE):
-            uninstall(kubectl, namespace)
+            uninstall(kubectl, namespace, "renamed")
 
 
 def test_a_parameter_follows_its_commit(gitops: GitOps) -> None:

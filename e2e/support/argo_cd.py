@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import secrets
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -15,13 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from chaos.deadlines import DEADLINES
-from cluster.offline import conda
 from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support import argo_cd_sandbox
+from e2e.support.conda_programs import conda_programs
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
@@ -29,6 +25,8 @@ __all__ = ["Application", "State", "argo_cd", "programs"]
 
 VERSION, NAMESPACE = "3.4.3", "argo-cd-test"
 KINDS = ("Application", "AppProject")
+EXCLUDED = {"apiGroups": ["", "discovery.k8s.io"], "kinds": ["Endpoints", "EndpointSlice"]}
+"""Argo CD's own installation manifests make it ignore these."""
 SANDBOX = "unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"
 GIT = "git", "-c", "user.name=team", "-c", "user.email=team@example.org", "-c", "commit.gpgSign=false"
 
@@ -114,26 +112,17 @@ class Application:
 
 def programs(settings: Settings) -> Path:
     """Return the folder with `argocd` and `redis-server`, after downloading them if the cache lacks them."""
-    folder = settings.cache / f"argo-cd-{VERSION}"
-    if not folder.exists():
-        if not conda.available():
-            pytest.skip("downloads Argo CD with micromamba")
-        # The folder gets its name last, so that an interrupted download is not taken for a complete one.
-        scratch = folder.with_name(f"{folder.name}.draft")
-        shutil.rmtree(scratch, ignore_errors=True)
-        create = "micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel=conda-forge"
-        folders = f"--root-prefix={scratch}", f"--prefix={scratch / 'env'}"
-        Shell(settings.logs / "argo-cd.log").require_output(
-            [*create, *folders, f"argocd-cli={VERSION}", "redis-server"], timeout_s=conda.DOWNLOAD_TIMEOUT_S
-        )
-        (scratch / "env").rename(folder)
-        shutil.rmtree(scratch)
-    return folder / "bin"
+    return conda_programs(settings, f"argo-cd-{VERSION}", f"argocd-cli={VERSION}", "redis-server")
 
 
 @contextmanager
-def argo_cd(settings: Settings, kubectl: Kubectl, repository: Path, logs: Path) -> Iterator[Application]:
-    """Run Argo CD with an empty repository. On exit, remove it, but not the objects that it has synced."""
+def argo_cd(
+    settings: Settings, kubectl: Kubectl, repository: Path, logs: Path, *tools: Path
+) -> Iterator[Application]:
+    """Run Argo CD with an empty repository. On exit, remove it, but not the objects that it has synced.
+
+    `tools` are programs that it needs for the repository, such as `helm`.
+    """
     folder, application = programs(settings), Application(kubectl, repository, "database")
     application.git("init", "--quiet", "--initial-branch=main")
     logs.mkdir(parents=True, exist_ok=True)
@@ -154,7 +143,7 @@ def argo_cd(settings: Settings, kubectl: Kubectl, repository: Path, logs: Path) 
         command = [*SANDBOX, sys.executable, "-I", argo_cd_sandbox.__file__, str(folder), str(api), NAMESPACE]
         controller = logs / "argocd-application-controller.log"
         controller.unlink(missing_ok=True)
-        stack.enter_context(_running(command, logs, "sandbox", _environment(work)))
+        stack.enter_context(_running(command, logs, "sandbox", _environment(work, tools)))
         eventually(
             lambda: controller.exists() or (logs / "sandbox.log").read_text(),
             lambda seen: seen is True,
@@ -179,7 +168,7 @@ def _running(command: Sequence[str], logs: Path, name: str, environment: Mapping
             process.kill()
 
 
-def _environment(work: Path) -> dict[str, str]:
+def _environment(work: Path, tools: Sequence[Path]) -> dict[str, str]:
     """Return the variables with which Argo CD takes the proxy for its own cluster, and writes only to `work`."""
     server = f"http://{argo_cd_sandbox.HOST}:{argo_cd_sandbox.API_PORT}"
     config = {
@@ -191,6 +180,7 @@ def _environment(work: Path) -> dict[str, str]:
     (work / "plugins").mkdir()
     return {
         "KUBECONFIG": str(work / "kubeconfig"),
+        "PATH": os.pathsep.join([*(str(tool.parent) for tool in tools), os.environ["PATH"]]),
         "ARGOCD_FAKE_IN_CLUSTER": "true",
         "ARGOCD_GPG_ENABLED": "false",
         "ARGOCD_PLUGINSOCKFILEPATH": str(work / "plugins"),
@@ -230,7 +220,12 @@ def _configuration() -> list[dict[str, Any]]:
         "clusterResourceWhitelist": [{"group": "*", "kind": "*"}],
     }
     return [
-        {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm", "labels": labels}},
+        {
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": "argocd-cm", "labels": labels},
+            "data": {"resource.exclusions": json.dumps([EXCLUDED])},
+        },
         {
             "apiVersion": "v1",
             "kind": "Secret",

@@ -119,3 +119,13 @@ class OtherDeployment:
             timeout=DEADLINES.healthy,
             check=False,
         )
+
+
+def uninstall(kubectl: Kubectl, namespace: str, *names: str) -> None:
+    """Delete a namespace with its data, and the cluster-scoped objects of its deployments, also those with `names`."""
+    if kubectl("get", "namespace", namespace, "--ignore-not-found"):
+        kubectl("annotate", "namespace", namespace, "kube-flask/volumes=delete", "--overwrite")
+        kubectl("delete", "namespace", namespace, "--wait=false")
+        kubectl("delete", f"--namespace={namespace}", "pods", "--all", "--grace-period=1", "--wait=false")
+        ours = f"--selector=app.kubernetes.io/instance in ({','.join((namespace, *names))})"
+        kubectl("delete", GUARDS, ours, "--wait=false")

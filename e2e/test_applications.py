@@ -1,0 +1,207 @@
+"""Gitea, Synapse and Graphile Worker run unmodified, with a pooler on each node and no connection options.
+
+The tests share one installation. The applications run on a node that no test kills, and write all the time.
+"""
+
+import json
+import time
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from typing import Any
+
+import pytest
+
+from chaos.deadlines import DEADLINES
+from chaos.faults.name_servers import place_name_server
+from chaos.targets.kind import KindTarget
+from cluster.images import builder
+from cluster.kind import load_images
+from cluster.settings import Settings
+from cluster.shell import Shell
+from e2e.applications.attempts import REQUEST_S, STORED, Outcome, Writer
+from e2e.applications.images import image
+from e2e.applications.plain_postgres import restart_under
+from e2e.conftest import MULTI_NODE, Measured
+from e2e.support.kubectl import Kubectl
+from e2e.support.other_deployment import OtherDeployment, uninstall
+from e2e.support.waiting import eventually
+
+pytestmark = [pytest.mark.full, MULTI_NODE]
+
+NAMESPACE = "applications"
+SETTINGS = (
+    "anti_affinity=hard",
+    "pgpool.node_local=true",
+    "pgpool.replicas=3",
+    "databases.gitea=",
+    "databases.synapse.locale=C",
+    "databases.graphile=",
+)
+RECOVERY_S = 10
+"""How soon the applications work again after a node has died, and how much a plain PostgreSQL may be faster."""
+
+
+@dataclass(frozen=True)
+class Applications:
+    """The installation and its applications, which run on `node`."""
+
+    other: OtherDeployment
+    node: str
+    writers: list[Writer]
+
+    def instances(self) -> dict[str, str]:
+        """Return the node of each instance."""
+        pods = json.loads(self.other("get", "pods", "--selector=app.kubernetes.io/name=postgres", "-o=json"))
+        return {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in pods["items"]}
+
+    def settle(self) -> str:
+        """Wait until everything is healthy and no acknowledged write is missing, and return the primary."""
+        self.other.healthy_primary()
+        self.roll_out("deployment/pgpool")
+        primary = self.other.healthy_primary()
+        for writer in self.writers:
+            writer.wait_steady()
+            psql = "exec", primary, "--container=postgres", "--", "psql", f"--dbname={writer.application}"
+            writer.assert_nothing_lost(lambda query, psql=psql: self.other(*psql, "-qAtc", query))
+        return primary
+
+    def roll_out(self, workload: str) -> None:
+        eventually(lambda: self.other("rollout", "status", workload), bool, within=2 * DEADLINES.healthy)
+
+    def since(self, event: float) -> dict[str, Outcome]:
+        """Wait until a write that hangs would have failed and the applications work, and return the outcomes."""
+        time.sleep(max(0, event + RECOVERY_S + REQUEST_S + 2 - time.time()))
+        for writer in self.writers:
+            writer.wait_steady()
+        return {writer.application: writer.since(event) for writer in self.writers}
+
+
+def pod(application: str, image_name: str, node: str) -> dict[str, Any]:
+    """Return an application's pod. It does not restart, so an application that exits fails the test."""
+    password = {"secretKeyRef": {"name": f"db-{application}", "key": "password"}}
+    login = {"DB_HOST": "pgpool-rw", "DB_NAME": application, "DB_USER": application}
+    variables = [{"name": name, "value": value} for name, value in login.items()]
+    container = {
+        "name": application,
+        "image": image_name,
+        "args": [application],
+        "env": [*variables, {"name": "DB_PASSWORD", "valueFrom": password}],
+        "resources": {"requests": {"cpu": "100m"}},
+    }
+    spec = {"nodeName": node, "restartPolicy": "Never", "containers": [container]}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": application}, "spec": spec}
+
+
+@pytest.fixture(scope="module")
+def images(settings: Settings) -> dict[str, str]:
+    return {application: image(settings, application) for application in STORED}
+
+
+@pytest.fixture(scope="module")
+def plain(settings: Settings, images: dict[str, str]) -> dict[str, Outcome]:
+    postgres = f"kube-flask/postgres:{builder.loaded_tags(settings)['postgres']}"
+    return {application: restart_under(application, name, postgres) for application, name in images.items()}
+
+
+def start(other: OtherDeployment, images: dict[str, str]) -> Applications:
+    """Install the database, and start the applications, which run their own migrations."""
+    settings = other.settings
+    node = settings.workload_nodes[0]
+    other.apply(*SETTINGS)
+    load_images.load(Shell(settings.logs / "applications.log"), settings, list(images.values()), [node])
+    primary = other.healthy_primary()
+    for name, image_name in images.items():
+        log_in = (
+            "exec",
+            primary,
+            "--container=postgres",
+            "--",
+            "psql",
+            f"--dbname={name}",
+            "-qAtc",
+            "SELECT 1",
+        )
+        eventually(lambda log_in=log_in: other(*log_in), bool, within=DEADLINES.served)
+        (other.folder / f"{name}.json").write_text(json.dumps(pod(name, image_name, node)))
+    eventually(lambda: other("rollout", "status", "deployment/pgpool"), bool, within=DEADLINES.healthy)
+    other("apply", f"--filename={other.folder}")
+    writers = [Writer(name, lambda name=name: other("logs", name)) for name in images]
+    for writer in writers:
+        writer.wait_steady(DEADLINES.healthy)
+    return Applications(other, node, writers)
+
+
+@pytest.fixture(scope="module")
+def applications(
+    settings: Settings,
+    kubectl: Kubectl,
+    target: KindTarget,
+    images: dict[str, str],
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Iterator[Applications]:
+    try:
+        yield start(OtherDeployment(settings, kubectl, tmp_path_factory.mktemp("apps"), NAMESPACE), images)
+    finally:
+        uninstall(kubectl, NAMESPACE)
+
+
+def report(measured: Measured, name: str, outcomes: dict[str, Outcome]) -> None:
+    measured(name, {application: asdict(outcome) for application, outcome in outcomes.items()})
+
+
+def test_a_lost_primary_costs_little_more_than_a_restart(
+    plain: dict[str, Outcome], applications: Applications, measured: Measured
+) -> None:
+    old, began = applications.settle(), time.time()
+    applications.other("delete", "pod", old, "--force", "--grace-period=0")
+    outcomes = applications.since(began)
+    report(measured, "plain", plain)
+    report(measured, "lost_primary", outcomes)
+    assert applications.settle() != old
+    for name, outcome in outcomes.items():
+        assert max(outcome.downtime_s, outcome.last_error_s) <= plain[name].downtime_s + RECOVERY_S, name
+
+
+@pytest.mark.parametrize("role", ["primary", "standby"])
+def test_the_applications_work_again_soon_after_a_node_has_died(
+    applications: Applications, target: KindTarget, role: str, measured: Measured, pytestconfig: pytest.Config
+) -> None:
+    for run in range(pytestconfig.getoption("runs")):
+        primary, nodes = applications.settle(), applications.instances()
+        if role == "primary" and nodes[primary] == applications.node:
+            applications.other("exec", primary, "--container=postgres", "--", "ha", "switchover")
+            primary = applications.settle()
+        node = (
+            nodes[primary]
+            if role == "primary"
+            else min({*nodes.values()} - {nodes[primary], applications.node})
+        )
+        place_name_server(target.control, node, is_wanted=False)
+        fault, began = target.fault("node-killed", node), time.time()
+        try:
+            fault.inject()
+            outcomes = applications.since(began)
+        finally:
+            fault.heal()
+        report(measured, f"run_{run + 1}", outcomes)
+        applications.settle()
+        for name, outcome in outcomes.items():
+            assert max(outcome.downtime_s, outcome.last_error_s) <= RECOVERY_S, name
+
+
+@pytest.mark.parametrize("workload", ["statefulset/postgres", "deployment/pgpool"])
+def test_a_rollout_costs_little_more_than_a_restart(
+    plain: dict[str, Outcome], applications: Applications, workload: str, measured: Measured
+) -> None:
+    applications.settle()
+    began = time.time()
+    applications.other("rollout", "restart", workload)
+    applications.roll_out(workload)
+    # An old pooler pod serves its sessions for a while after the rollout has finished.
+    ending = "get", "pods", "--output=jsonpath={.items[*].metadata.deletionTimestamp}"
+    eventually(lambda: applications.other(*ending).strip(), "".__eq__, within=DEADLINES.drained)
+    applications.settle()
+    outcomes = applications.since(began)
+    report(measured, "rollout", outcomes)
+    for name, outcome in outcomes.items():
+        assert outcome.downtime_s <= plain[name].downtime_s + RECOVERY_S, name
