@@ -1,0 +1,96 @@
+"""Replaces postgresql-ha under a running Gitea with the three commits of docs/how-to/bitnami.md, synced by Argo CD."""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import asdict
+from pathlib import Path
+
+import pytest
+
+from chaos.deadlines import DEADLINES
+from cluster.settings import Settings
+from e2e.applications.attempts import Outcome
+from e2e.applications.parent_chart import NAMESPACE, PAGE, ParentChart, merged
+from e2e.conftest import Measured
+from e2e.support import helm
+from e2e.support.argo_cd import argo_cd
+from e2e.support.kubectl import Kubectl
+from e2e.support.other_deployment import OtherDeployment, uninstall
+from e2e.support.waiting import eventually
+
+pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+
+ADD, SWITCH, REMOVE = (heading for heading in PAGE if heading[0].isdigit())
+SWITCH_S = 5
+OLD = "--selector=app.kubernetes.io/name=postgresql-ha"
+ENDING = "--output=jsonpath={.items[*].metadata.deletionTimestamp}"
+GITEA = "--selector=app=gitea", "--output=jsonpath={.items[*].status.containerStatuses[*].containerID}"
+PASSWORD = "secret/git-postgresql-ha-postgresql", "--output=jsonpath={.data.password}"
+ADDRESS = "service/git-postgresql-ha-pgpool", "--output=jsonpath={.spec.clusterIP}"
+
+
+@contextmanager
+def repository(settings: Settings, kubectl: Kubectl, folder: Path) -> Iterator[ParentChart]:
+    logs = settings.root / "build" / "argo-cd"
+    try:
+        with argo_cd(settings, kubectl, folder, logs, helm.program(settings)) as application:
+            yield ParentChart(application, OtherDeployment(settings, kubectl, folder, NAMESPACE))
+    finally:
+        uninstall(kubectl, NAMESPACE)
+
+
+@pytest.fixture
+def chart(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[ParentChart]:
+    with repository(settings, kubectl, tmp_path) as made:
+        made.install()
+        yield made
+
+
+def add(chart: ParentChart) -> None:
+    chart.follow(ADD)
+    assert chart.move()["ready"]
+    chart.gitea.wait_steady()
+    chart.gitea.assert_nothing_lost(chart.old_sql)
+
+
+def switch(chart: ParentChart) -> None:
+    chart.write("my.yaml", merged(chart.read("my.yaml"), {"move": {"switch": True}}))
+    chart.follow(SWITCH)
+    status = eventually(chart.move, lambda now: now["finished"], within=DEADLINES.served)
+    assert (status["phase"], status["equal"]) == ("switched", True)
+    issues = chart.old_sql("SELECT count(*) FROM issue")
+    chart.gitea.wait_steady()
+    chart.gitea.assert_nothing_lost(chart.new_sql)
+    assert chart.old_sql("SELECT count(*) FROM issue") == issues
+
+
+def remove(chart: ParentChart) -> None:
+    password = chart.other("get", *PASSWORD)
+    chart.write("my.yaml", {key: value for key, value in chart.read("my.yaml").items() if key != "move"})
+    chart.follow(REMOVE)
+    eventually(lambda: chart.other("get", "pods", ENDING).strip(), "".__eq__, within=DEADLINES.drained)
+    assert chart.other("get", "pods,services,secrets", OLD, "--output=name") == ""
+    eventually(lambda: chart.other("get", *PASSWORD), password.__eq__, within=DEADLINES.served)
+    chart.gitea.wait_steady()
+    chart.gitea.assert_nothing_lost(chart.new_sql)
+
+
+def timed(chart: ParentChart, step: Callable[[ParentChart], None], measured: Measured) -> Outcome:
+    began = time.time()
+    step(chart)
+    outcome = chart.gitea.since(began)
+    measured(step.__name__, asdict(outcome) | {"took_s": round(time.time() - began)})
+    return outcome
+
+
+def test_three_commits_replace_the_chart_under_gitea(chart: ParentChart, measured: Measured) -> None:
+    def application() -> object:
+        values = {key: value for key, value in chart.read("values.yaml").items() if key != "postgresql-ha"}
+        return values, chart.other("get", "pods", *GITEA), chart.other("get", *ADDRESS)
+
+    before = application()
+    outcomes = {step: timed(chart, step, measured) for step in (add, switch, remove)}
+    assert application() == before
+    assert chart.application.git("rev-list", "--count", "HEAD") == "4"
+    assert outcomes[switch].downtime_s < SWITCH_S
