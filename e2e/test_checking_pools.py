@@ -8,10 +8,13 @@ from functools import partial
 import pytest
 from sqlalchemy import create_engine
 
+from chaos.clients.postgres import Endpoint
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
+from chaos.targets.kind_entry import answers
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.kubectl import Kubectl
+from e2e.support.node_ports import READY_POOLERS_PORT, expose
 from e2e.support.platform import log_in, primary, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers, write
@@ -24,15 +27,21 @@ CLIENTS, BUSY_S, CALM_S = 4, 0.05, 1.0
 
 
 @pytest.fixture
-def pools(target: KindTarget) -> Iterator[Writers]:
+def service(target: KindTarget, kubectl: Kubectl) -> Iterator[Endpoint]:
+    """Expose `pgpool-rw`. The chaos suite's own NodePort would also lead to a terminating pod."""
+    endpoint = Endpoint(target.access.clients.addresses.pool.host, READY_POOLERS_PORT)
+    expose(kubectl, "pgpool-rw", "postgres", "checking-pools", endpoint.port)
+    try:
+        eventually(lambda: answers(endpoint.host, endpoint.port), bool, within=DEADLINES.service)
+        yield endpoint
+    finally:
+        kubectl("delete", "service", "checking-pools")
+
+
+@pytest.fixture
+def pools(target: KindTarget, service: Endpoint) -> Iterator[Writers]:
     """Write through two SQLAlchemy pools with pre_ping, without any retry."""
-    connect = partial(
-        log_in,
-        target,
-        target.access.clients.addresses.pool,
-        "checks",
-        connect_timeout=int(DEADLINES.promoted),
-    )
+    connect = partial(log_in, target, service, "checks", connect_timeout=int(DEADLINES.promoted))
     with Writers(target) as writers:
         for name, every_s in (("busy", BUSY_S), ("calm", CALM_S)):
             engine = create_engine(
