@@ -41,7 +41,9 @@ def move(settings: Settings, action: str | None, *, wait: bool, disconnect: bool
         return _fail(status)
     print(json.dumps(status, indent=2) if as_json else "\n".join(map(_printable, report(status))))
     has_failed = not _is_settled(status) or status["differences"] or "DIFFERED" in status["result"]
-    return 1 if waits and has_failed else 0
+    # The databases here are then empty or outdated, so a script must not go on to remove the source.
+    is_given_up = status.get("source_reopened") or (status["phase"] == "stopped" and action != "stop")
+    return 1 if waits and (has_failed or is_given_up) else 0
 
 
 def report(status: Status) -> Iterator[str]:
@@ -71,6 +73,8 @@ def report(status: Status) -> Iterator[str]:
 
 
 def _next(status: Status) -> str:
+    if status.get("source_reopened"):
+        return "to move again, empty the databases here and run `ha move start`"
     if status["finished"] and status["phase"] == "switched":
         return "remove `move` from the settings, and apply them"
     if status["finished"]:

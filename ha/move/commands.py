@@ -135,6 +135,7 @@ def _commit(
     switch.freeze_source(state.closed)
     scope.limit(None)
     switched = replace(state, phase="switched", switched_at=time.time(), timeline=replica.source.timeline)
+    move.memory.is_source_closed = True
     move.save(switched, open_roles=True)
     return switch, began
 

@@ -62,6 +62,8 @@ class Memory:
     failures: int = 0
     retry_at: float = 0.0
     hold_count: int = 0
+    is_source_closed: bool | None = None
+    """Whether the source refused the applications' roles when it was last seen after the switch; None before that."""
     switches: bool = False
     """Whether the settings ask for the switch. The next three are about the failed attempts that this has caused."""
     switch_error: str = ""

@@ -57,9 +57,14 @@ class Mover:
 
     @property
     def is_switched(self) -> bool:
-        """Whether the databases of the settings have been switched, and not only those of an earlier move."""
-        state = self._move.state
-        return bool(state and state.phase == "switched" and state.databases == self._move.config["databases"])
+        """Whether the source's clients belong here: these databases were switched, and the source was not reopened.
+
+        The volumes may be those of an earlier attempt. So until the source has answered, only `move.switch` counts.
+        """
+        state, memory = self._move.state, self._move.memory
+        if not state or state.phase != "switched" or state.databases != self._move.config["databases"]:
+            return False
+        return memory.switches if memory.is_source_closed is None else memory.is_source_closed
 
     def status(self) -> dict[str, Any]:
         """Return the report that `ha move` prints."""
@@ -83,6 +88,7 @@ class Mover:
             "retry_in_s": max(0, round(memory.retry_at - time.monotonic())),
             "result": state.result if state else "",
             "equal": bool(state and state.is_equal),
+            "source_reopened": bool(state and state.phase == "switched" and memory.is_source_closed is False),
             "finished": bool(state and state.is_finished),
         }
 

@@ -205,6 +205,7 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
         return []
     source, state = move.locate(scope, state)
     blockers = _keep_source_closed(scope, source, state)
+    memory.is_source_closed = not blockers
     if state.is_published:
         remove_objects(scope, source, state.databases)
     if (cleaned := replace(state, is_published=False, timeline=source.timeline)) != state:

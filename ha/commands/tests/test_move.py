@@ -45,9 +45,11 @@ def test_waiting_ends_when_the_move_stays_blocked_and_names_are_escaped(run, mon
     [
         {"phase": "following", "differences": ["the rows differ"]},
         {"phase": "switched", "finished": True, "result": "these tables DIFFERED"},
+        {"phase": "switched", "finished": True, "source_reopened": True},
+        {"phase": "stopped", "finished": True},
     ],
 )
-def test_a_difference_fails_the_command(run, status):
+def test_a_difference_or_an_outdated_target_fails_the_command(run, status):
     assert run(status)[0] == 1
 
 

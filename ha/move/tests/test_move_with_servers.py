@@ -387,9 +387,13 @@ def test_a_standby_that_missed_the_switch_is_closed_when_it_becomes_the_source(r
 
 def test_a_source_that_the_operator_reopens_stays_open_and_can_move_again(ready):
     ready.switch()
+    assert ready.mover.is_switched
     ready.source.sql("ALTER ROLE shop LOGIN; ALTER DATABASE shop RESET ALL", "postgres")
-    assert "BOTH sides" in ready.tick()["blockers"][0]
+    status = ready.tick()
+    assert "BOTH sides" in status["blockers"][0]
     assert ready.source.is_open
+    assert status["source_reopened"]
+    assert not ready.mover.is_switched, "the source's Service would lead to both sides"
     with pytest.raises(MoveError, match="not empty here"):
         ready.mover.command("start")
     ready.target.sql("DROP TABLE ledger")
