@@ -264,7 +264,9 @@ def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iter
             for one, source in sources.items()
             for database in (*owned.get(one, ()), *source.databases, *source.granted_access)
         )
-        names_none = original.login and not (named or original.access or original.attributes)
+        # A group's member never gets all databases, or revoking the group's last access would open them.
+        is_member = len(sources) > 1
+        names_none = original.login and not (named or original.access or original.attributes or is_member)
         yield Login(name, role, every_database if names_none else tuple(named), names_none)
 
 

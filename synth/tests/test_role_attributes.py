@@ -17,6 +17,7 @@ def test_groups_and_creators_get_only_the_databases_that_are_named():
         "readers": {"login": False, "access": {"hr": "read"}},
         "empty": {"login": False},
         "app": {"in": ["owners", "readers"]},
+        "revoked": {"in": ["empty", "pg_read_all_data"]},
         "ci": {"createdb": True, "createrole": True},
         "ci_2": {"twin_of": "ci"},
     }
@@ -28,11 +29,12 @@ def test_groups_and_creators_get_only_the_databases_that_are_named():
         "readers": (False, ("hr",), ()),
         "empty": (False, (), ()),
         "app": (True, ("shop", "hr"), ()),
+        "revoked": (True, (), ()),
         "ci": (True, (), ("CREATEDB", "CREATEROLE")),
         "ci_2": (True, (), ()),
     }
     # Older agents, `rotate` and `site` read only `roles`.
-    assert written["roles"].keys() == {"hr", "blog", "app", "ci", "ci_2"}
+    assert written["roles"].keys() == {"hr", "blog", "app", "revoked", "ci", "ci_2"}
     assert {one["user"] for one in role_secrets.identities(settings).values()} == written["roles"].keys()
 
 
