@@ -86,7 +86,6 @@ def _ingress_rules(settings: Settings) -> dict[str, list[Rule]]:
         for name in network.copies
         for pods in (_pods(settings, *archivers), of_any_name)
     ]
-    relay = [RELAY_PORT] if settings.move.source else []
     forwarders = k8s.NetworkPolicyPeer(pod_selector=forwarder_selector(settings))
     return {
         postgres.NAME: [
@@ -95,15 +94,16 @@ def _ingress_rules(settings: Settings) -> dict[str, list[Rule]]:
         ],
         pgpool.NAME: [
             # The instances are clients too, when a foreign table or a subscription points at another database.
+            # After `move` is removed, the Services lead to the relay's port until the last pod is replaced.
             (
-                [PORT, READ_PORT, POOLED_PORT, *relay],
+                [PORT, READ_PORT, POOLED_PORT, RELAY_PORT],
                 [
                     _platform_pods(settings, *agents, todo.NAME, todo.MIGRATION),
                     *clients,
                     *_configured_peers(settings.pgpool.visible_ranges),
                 ],
             ),
-            (relay, [forwarders] if settings.move.service_selector else []),
+            ([RELAY_PORT], [forwarders] if settings.move.service_selector else []),
             ([AGENT_PORT], [_platform_pods(settings, *agents, todo.NAME), *monitoring]),
         ],
         backup_config.NAME: [([backup_config.PORT], [_platform_pods(settings, *archivers), *copies])],
