@@ -5,6 +5,7 @@ touch pcp.conf
 cat > pgpool.conf <<END
 backend_clustering_mode = streaming_replication
 sr_check_period = 0
+reserved_connections = 1
 backend_hostname0 = '$(echo "$PGPOOL_BACKEND_NODES" | cut -d: -f2)'
 backend_port0 = 5432
 backend_flag0 = 'ALWAYS_PRIMARY|DISALLOW_TO_FAILOVER'
