@@ -51,7 +51,8 @@ def test_a_load_balancer_reaches_the_client_ports_of_the_poolers_only():
         for rule in doc["spec"].get("ingress", ())
         if {"ipBlock": {"cidr": OFFICE}} in rule["from"]
     ]
-    assert admitted == [("shop-kube-flask-pgpool", [5432, 5433, 6432])]
+    # During a move, the Service's port 5432 leads to port 5434 of the pods. Otherwise nothing listens there.
+    assert admitted == [("shop-kube-flask-pgpool", [5432, 5433, 6432, 5434])]
 
 
 @pytest.mark.parametrize(
