@@ -27,7 +27,7 @@ from ha.pgpool.pgbouncer_process import CONSOLE, WAIT_S, Pgbouncer, Redirects
 from ha.pgpool.servers import as_pool_agent
 from ha.pgpool.session_gate import SessionGate
 from ha.pgpool.status import PoolFacts
-from ha.pgpool.upstream import LEASE_S, Upstream, next_upstream
+from ha.pgpool.upstream import Upstream, next_upstream
 from ha.postgres.sessions.sql import QueryFailed, SqlSession, ask
 
 __all__ = ["PooledPort", "Upstream", "next_upstream"]
@@ -54,7 +54,7 @@ SELECT current_setting('max_connections')::int - greatest(0, current_setting('su
 class PooledPort:
     """Controls one PgBouncer. One thread calls `follow` and HTTP threads call `hold`; a lock serialises them.
 
-    gate: pgpool's sessions, to which `hold` passes the primary's requests.
+    gate: controls pgpool's sessions, and keeps the primary's request for a hold.
     """
 
     def __init__(
@@ -63,9 +63,9 @@ class PooledPort:
         pooled: Pooled,
         run: Path,
         beat: Callable[[], None],
-        gate: SessionGate | None = None,
+        gate: SessionGate,
     ) -> None:
-        self._gate = gate or SessionGate(settings, run)
+        self._gate = gate
         self._settings, self._port, self._pool_size = settings, pooled.port, pooled.sessions
         self._max_connections = settings.postgres.max_connections
         self.pgbouncer = Pgbouncer(settings, pooled, run, beat)
@@ -74,7 +74,7 @@ class PooledPort:
         """The number of clients that were disconnected because they were waiting for a former primary."""
         self._lock, self._hold_requests = threading.Lock(), threading.Lock()
         self._peers: list[str] = []
-        self._lease_until = self._lost_at = -math.inf
+        self._lost_at = -math.inf
         self._long_wait_until = -math.inf
         """During a major upgrade: the monotonic time until which clients may wait for longer than usual."""
         self._watch = SqlSession()
@@ -110,7 +110,7 @@ class PooledPort:
             if self._is_stopped:
                 return
             now = time.monotonic()
-            is_doubted = now < self._lease_until or asked_at < self._lost_at
+            is_doubted = self._gate.is_held_by(self.upstream, now) or asked_at < self._lost_at
             wanted = next_upstream(facts, self.upstream, held=self.is_held, doubted=is_doubted)
             try:
                 if not self.pgbouncer.running:
@@ -164,7 +164,7 @@ class PooledPort:
             ended = self.pgbouncer.cut_off()
             self.cut_off += ended
             self._has_stale_logins = True
-            self.upstream, self._lease_until = wanted, -math.inf
+            self.upstream = wanted
             log.info("PgBouncer now uses %s; closed %d clients of the former primary", wanted.name, ended)
         if self._move_holds:
             self._pause(MOVE_LOGINS_S, "the move is switching")
@@ -270,14 +270,12 @@ class PooledPort:
                 if upstream != self.upstream:
                     return False
                 if not within_s:
-                    self._lease_until = -math.inf
                     if status.get("leads") == upstream.epoch:
                         self._serve(upstream)
                     elif status.get("site", {}).get("retirement"):
                         log.info("decision close PgBouncer: this site has retired")
                         self.pgbouncer.stop()
                     return False
-                self._lease_until = began + within_s + LEASE_S
                 if for_s := math.ceil(status.get("hold_for_s", 0)):
                     # After a failed upgrade, the clients also wait for the election that follows.
                     self._long_wait_until = began + for_s + WAIT_S

@@ -72,7 +72,9 @@ class SessionGate:
         self._number = 0
         """The value of the flag `open` for `_upstream`."""
         self._has_primary = self._is_retired = False
-        self._served_at = self._paused_until = -math.inf
+        self._served_at = -math.inf
+        self._hold: tuple[Upstream | None, float] = None, -math.inf
+        """The primary that requested the last hold, and when that hold expires. PgBouncer follows it too."""
         self._publish(time.monotonic())
 
     def follow(self, facts: PoolFacts, now: float) -> None:
@@ -82,7 +84,7 @@ class SessionGate:
             self._has_primary = found is not None
             if found is not None:
                 if found != self._upstream:
-                    self._paused_until, self._is_retired = -math.inf, False
+                    self._is_retired = False
                 self._upstream, self._served_at = found, now
                 self._number = 1 + next(
                     (n for n, node in enumerate(facts.nodes) if node.name == found.name), -1
@@ -92,15 +94,19 @@ class SessionGate:
     def apply(self, primary: Upstream, status: Mapping[str, Any], now: float) -> None:
         """Pause or resume, as the status of this primary's agent says."""
         with self._lock:
-            if primary != self._upstream:
-                return
             if within_s := status.get("hold_pools_s"):
-                self._paused_until = now + within_s + LEASE_S
+                self._hold = primary, now + within_s + LEASE_S
             elif status.get("leads") == primary.epoch:
-                self._paused_until, self._is_retired = -math.inf, False
+                self._hold = None, -math.inf
+                self._is_retired &= primary != self._upstream
             elif status.get("site", {}).get("retirement"):
-                self._is_retired = True
+                self._is_retired |= primary == self._upstream
             self._publish(now)
+
+    def is_held_by(self, primary: Upstream | None, now: float) -> bool:
+        """Return whether this primary has requested a hold that is still in force."""
+        holder, until = self._hold
+        return holder == primary and now < until
 
     def close_sessions(self) -> None:
         """Have pgpool close all sessions between transactions, and refuse logins to the primary from now on."""
@@ -109,7 +115,7 @@ class SessionGate:
             self._publish(time.monotonic())
 
     def _publish(self, now: float) -> None:
-        is_paused, is_over = now < self._paused_until, self._is_retired or bool(self._close.value)
+        is_paused, is_over = self.is_held_by(self._upstream, now), self._is_retired or bool(self._close.value)
         number = self._number if self._has_primary and not is_paused and not is_over else 0
         if bool(number) != bool(self._open.value):
             log.info("pgpool's logins %s", "go to the primary" if number else "cannot go to a primary")

@@ -13,11 +13,13 @@ import pytest
 from ha.base.settings import Pooled
 from ha.net.http import Answer, Route, serve
 from ha.pgpool import pgbouncer_control
-from ha.pgpool.pgbouncer_control import BUSY_S, LEASE_S, SILENT_S, PooledPort, Upstream, next_upstream
+from ha.pgpool.pgbouncer_control import BUSY_S, SILENT_S, PooledPort, Upstream, next_upstream
 from ha.pgpool.pgbouncer_process import MAX_PEER_ID, peer_id
+from ha.pgpool.session_gate import SessionGate
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.pgpool.tests.test_reconcile import nodes
+from ha.pgpool.upstream import LEASE_S
 from ha.postgres.sessions.sql import QueryFailed
 
 HERE = "127.0.0.1"
@@ -127,7 +129,8 @@ class Pool:
         )
         self.primary = serve(0, [status], HERE)
         settings = replace(SETTINGS, agent_port=self.primary.server_port)
-        self.port, self.console = PooledPort(settings, Pooled(6432, 50, 5), run, lambda: None), Console()
+        self.port = PooledPort(settings, Pooled(6432, 50, 5), run, lambda: None, SessionGate(settings, run))
+        self.console = Console()
         self.port.pgbouncer = cast(Any, self.console)
         self.sees("P1@3 S1@3 S1@3")
 

@@ -93,6 +93,15 @@ def test_a_former_primary_cannot_pause_sessions(gate: SessionGate, tmp_path: Pat
     assert raised(tmp_path) == {"open": 2}
 
 
+def test_a_hold_outlasts_the_next_primary_for_a_pgbouncer_that_has_not_followed_yet(
+    gate: SessionGate,
+) -> None:
+    gate.apply(FIRST, HOLD, 0)
+    gate.follow(facts(1, epoch=2), 1)
+    assert gate.is_held_by(FIRST, 1)
+    assert not gate.is_held_by(Upstream("postgres-1", "", 2), 1)
+
+
 def test_a_standby_site_refuses_logins_at_once(tmp_path: Path) -> None:
     gate = SessionGate(replace(SETTINGS, site=Site("b", "a")), tmp_path)
     assert raised(tmp_path) == {"refuse": 1}
