@@ -26,8 +26,12 @@ def _leaves_it_healthy() -> None:
 
 @pytest.mark.parametrize(
     "program",
-    [["e2e.pgpool_sandbox", f"--seed={SEED}", f"--cases={CASES}"], ["e2e.pgpool_sandbox.drains"]],
-    ids=["malformed logins", "drains and waiting logins"],
+    [
+        ["e2e.pgpool_sandbox", f"--seed={SEED}", f"--cases={CASES}"],
+        ["e2e.pgpool_sandbox.drains"],
+        ["e2e.pgpool_sandbox.outages"],
+    ],
+    ids=["malformed logins", "drains and waiting logins", "outages"],
 )
 def test_the_sandbox_passes_without_a_sanitizer_report(
     settings: Settings, tmp_path: Path, program: list[str]

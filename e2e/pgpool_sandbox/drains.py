@@ -58,6 +58,10 @@ class Raw:
             found += more
         return found
 
+    def cancel(self) -> None:
+        """Send a cancel request."""
+        self._session.cancel()
+
     def close(self) -> None:
         """Close the connection."""
         self.socket.close()
@@ -80,12 +84,12 @@ def is_quiet(gate: SessionGate, within_s: float = WITHIN_S) -> bool:
 
 
 @contextmanager
-def paused(gate: SessionGate) -> Iterator[None]:
-    gate.apply(OLD, {"hold_pools_s": 60}, time.monotonic())
+def paused(gate: SessionGate, primary: Upstream = OLD) -> Iterator[None]:
+    gate.apply(primary, {"hold_pools_s": 60}, time.monotonic())
     try:
         yield
     finally:
-        gate.apply(OLD, {"leads": OLD.epoch}, time.monotonic())
+        gate.apply(primary, {"leads": primary.epoch}, time.monotonic())
 
 
 def children() -> dict[int, tuple[str, int]]:

@@ -85,10 +85,10 @@ def _postgres(data: Path, address: str) -> Iterator[Path]:
             _run("pg_ctl", "stop", "-D", data, "-m", "immediate")
 
 
-def _configure_pgpool(folder: Path, verifier: str) -> None:
+def _configure_pgpool(folder: Path, verifier: str, overrides: dict[str, str]) -> None:
     config.write(SETTINGS, folder, {POOLER_ROLE: PASSWORD}, verifiers={(POOLER_ROLE, PASSWORD): verifier})
     text = (folder / "pgpool.conf").read_text()
-    for key, value in OVERRIDES.items():
+    for key, value in overrides.items():
         text = re.sub(rf"(?m)^{key} = .*", f"{key} = {value}", text)
     (folder / "pgpool.conf").write_text(text)
     (folder / "pgpool_status").write_text("up\nup\ndown\n")
@@ -112,7 +112,7 @@ def _pgpool(folder: Path, log: Path) -> Iterator[None]:
 
 
 @contextmanager
-def running(folder: Path, log: Path) -> Iterator[None]:
+def running(folder: Path, log: Path, **overrides: str) -> Iterator[None]:
     """Run the three servers with their files in `folder`. pgpool writes its log, and any sanitizer report, to `log`."""
     (primary, primary_address), (standby, standby_address) = ((folder / n, a) for n, a in INSTANCES.items())
     verifier = verifier_of(PASSWORD, b"0123456789abcdef", 4096)
@@ -129,6 +129,6 @@ def running(folder: Path, log: Path) -> Iterator[None]:
             cursor.execute(f"CREATE DATABASE {DATABASE} OWNER {POOLER_ROLE}")
         _run("pg_basebackup", "-h", sockets, "-D", standby, "-R", "--no-sync", "--checkpoint=fast")
         stack.enter_context(_postgres(standby, standby_address))
-        _configure_pgpool(folder, verifier)
+        _configure_pgpool(folder, verifier, OVERRIDES | overrides)
         stack.enter_context(_pgpool(folder, log))
         yield

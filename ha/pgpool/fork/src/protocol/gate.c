@@ -24,6 +24,7 @@
 #include "pool_config.h"
 #include "context/pool_process_context.h"
 #include "protocol/gate.h"
+#include "protocol/pool_process_query.h"
 #include "protocol/relay.h"
 #include "utils/elog.h"
 #include "utils/ps_status.h"
@@ -158,16 +159,73 @@ gate_release(void)
 	gate_mark_quiet();
 }
 
+/*
+ * Interrupt another child's gate_poll().
+ */
+void
+gate_wake(int child)
+{
+	pid_t		pid = *(volatile pid_t *) &process_info[child].pid;
+
+	if (pid > 0)
+		kill(pid, SIGUSR2);
+}
+
+/*
+ * Keep a gate_wake() pending until the next gate_poll(), so that none is lost.
+ * The caller restores the signal mask "before".
+ */
+void
+gate_defer_wakeups(sigset_t *before)
+{
+	sigset_t	wakeup;
+
+	sigemptyset(&wakeup);
+	sigaddset(&wakeup, SIGUSR2);
+	sigprocmask(SIG_BLOCK, &wakeup, before);
+}
+
+int
+gate_poll(struct pollfd *fds, int count, int timeout_ms, const sigset_t *before)
+{
+	struct timespec timeout = {timeout_ms / 1000, timeout_ms % 1000 * 1000000L};
+
+	return ppoll(fds, count, timeout_ms < 0 ? NULL : &timeout, before);
+}
+
+/*
+ * Free the connection slot of a waiting login, which then fails. Return false
+ * if no login waits. The caller holds the lock on the slots.
+ *
+ * Without this, writers would take all slots during an outage, and lock out
+ * the readers that the standbys can still serve.
+ */
+bool
+gate_displace_login(void)
+{
+	int			i;
+
+	for (i = 0; i < pool_config->num_init_children; i++)
+		if (process_info[i].place == 1 && __sync_bool_compare_and_swap(&process_info[i].waits, true, false))
+		{
+			process_info[i].place = 0;
+			gate_wake(i);
+			return true;
+		}
+	return false;
+}
+
 void
 gate_begin_wait(LoginWait * wait)
 {
+	wait->displaced = false;
 	wait->retrying_since = monotonic_ms();
 	wait->deadline = wait->retrying_since + LOGIN_WAIT_MS;
 }
 
 /*
  * Sleep until a login should be tried again. Return false if it has to fail,
- * or if the client has left.
+ * or if the client has left. A displaced login has already got its error.
  *
  * While the gate is closed, only its opening wakes a login that needs the
  * primary. Otherwise the pauses grow with the time waited: pgpool is then about
@@ -188,23 +246,54 @@ gate_wait(POOL_CONNECTION * client, LoginWait * wait, bool reads, bool overtaken
 		{overtaken ? -1 : gate_fd(GATE_REFUSE), POLLIN},
 	};
 	char		title[256];
+	ProcessInfo *me = pool_get_my_process_info();
+	sigset_t	before;
 
 	if (now >= wait->deadline || (!overtaken && gate_fd(GATE_OPEN) < 0))
 		return false;
 	if (closed && !reads && !overtaken)
 		pause = LOGIN_WAIT_MS;
 	snprintf(title, sizeof(title), "%s %s %s waiting for the primary", client->username, client->database, remote_ps_data);
+	gate_defer_wakeups(&before);
+	me->waits = true;
 	set_ps_display(title, false);
 
-	(void) poll(fds, lengthof(fds), Min(pause, wait->deadline - now));
+	(void) gate_poll(fds, lengthof(fds), Min(pause, wait->deadline - now), &before);
+	wait->displaced = !__sync_bool_compare_and_swap(&me->waits, true, false);
+	sigprocmask(SIG_SETMASK, &before, NULL);
+	if (wait->displaced)
+	{
+		pool_send_fatal_message(client, client->protoVersion, "57P03", "the primary cannot be reached",
+								"A reader needed this login's connection slot.", "", __FILE__, __LINE__);
+		return false;
+	}
 	if (fds[1].revents)
 		wait->retrying_since = monotonic_ms();
 	return !fds[0].revents && !fds[2].revents;
 }
 
 /*
- * Wait for the primary on behalf of a read/write-split session. If none comes,
- * the session begins with the standbys alone. Return false if the client has left.
+ * Return whether pgpool has given up its search for a primary, the agent knows
+ * of none either, and a standby is attached.
+ */
+static bool
+has_only_standbys(void)
+{
+	volatile POOL_REQUEST_INFO *shared = Req_info;
+	int			i;
+
+	if (shared->switching || shared->primary_node_id >= 0 || gate_is_raised(GATE_OPEN))
+		return false;
+	for (i = 0; i < NUM_BACKENDS; i++)
+		if (BACKEND_INFO(i).backend_status == CON_UP || BACKEND_INFO(i).backend_status == CON_CONNECT_WAIT)
+			return true;
+	return false;
+}
+
+/*
+ * Wait for the primary on behalf of a read/write-split session, but only until
+ * the standbys can serve it alone. Return false if the client has left or has
+ * been refused.
  */
 bool
 gate_await_primary(POOL_CONNECTION * client)
@@ -215,8 +304,11 @@ gate_await_primary(POOL_CONNECTION * client)
 
 	gate_begin_wait(&wait);
 	while ((primary = REAL_PRIMARY_NODE_ID) < 0 || !gate_admits(primary) || !gate_claim(primary, true))
-		if (!gate_wait(client, &wait, false, Req_info->switching || (primary >= 0 && gate_admits(primary))))
+		if (has_only_standbys() ||
+			!gate_wait(client, &wait, true, Req_info->switching || (primary >= 0 && gate_admits(primary))))
 			break;
+	if (wait.displaced)
+		return false;
 	pool_get_my_process_info()->uses_backend = true;
 	__sync_synchronize();
 	follow_failover();

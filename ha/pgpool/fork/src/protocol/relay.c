@@ -98,7 +98,7 @@ typedef struct
 	bool		gone;			/* the client has closed its socket */
 
 	/* login */
-	bool		as_primary;		/* the backend was chosen as the primary */
+	bool		as_primary;		/* the backend is the primary */
 	bool		monitors;		/* the client is pgpool's monitoring user */
 	bool		overtaken;		/* a failover of pgpool came before the login */
 
@@ -749,6 +749,8 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 	return true;
 
 refuse:
+	if (wait.displaced)
+		return false;
 	if (relay.body_len)
 	{
 		send_to_client('E', relay.body, relay.body_len);
@@ -861,6 +863,33 @@ mark_busy(void)
 }
 
 /*
+ * Make a session whose standby was promoted take part in the next switchover.
+ */
+static void
+follow_promotion(void)
+{
+	if (!relay.as_primary && relay.node == REAL_PRIMARY_NODE_ID)
+	{
+		relay.as_primary = true;
+		mark_busy();
+	}
+}
+
+/*
+ * Return whether the client has just cancelled a statement that a pause holds.
+ */
+static bool
+is_held_statement_cancelled(void)
+{
+	ProcessInfo *me = pool_get_my_process_info();
+
+	if (!me->cancelled)
+		return false;
+	me->cancelled = false;
+	return relay.stopped && relay.parked;
+}
+
+/*
  * Begin or end a drain, as the agent's flags say.
  */
 static void
@@ -888,18 +917,19 @@ read_drain_flags(void)
  * reset the connection, and the client might not get the error.
  */
 static void
-close_stopped_session(void)
+close_stopped_session(const char *why)
 {
-	static const char error[] = "SFATAL\0VFATAL\0C57P01\0Mterminating connection because the pooler is shutting down\0";
+	char		error[128];
+	int			len = 1 + snprintf(error, sizeof(error), "SFATAL%cVFATAL%cC57P01%cMterminating connection because %s%c", 0, 0, 0, why, 0);
 	struct pollfd fd = {relay.client->fd, POLLIN};
-	int			size = htonl(sizeof(error) + 4);
+	int			size = htonl(len + 4);
 	int64		until = monotonic_ms() + QUIET_MS;
 
 	down.buf[0] = 'E';
 	memcpy(down.buf + 1, &size, sizeof(size));
-	memcpy(down.buf + HEADER, error, sizeof(error));
+	memcpy(down.buf + HEADER, error, len);
 	down.start = 0;
-	down.end = HEADER + sizeof(error);
+	down.end = HEADER + len;
 	(void) write_some(relay.client, &down);
 	shutdown(fd.fd, SHUT_WR);
 	while (monotonic_ms() < until && poll(&fd, 1, QUIET_MS) > 0 && recv(fd.fd, up.buf, CHUNK, MSG_DONTWAIT) > 0)
@@ -1301,6 +1331,7 @@ relay_cancel(CancelPacket * request)
 	CancelPacket real = *request;
 	ConnectionInfo *info = NULL;
 	volatile int *cancelling = NULL;
+	int			child = -1;
 	POOL_CONNECTION *con;
 	struct pollfd fd = {-1, POLLIN};
 	int			size = htonl(sizeof(size) + sizeof(real));
@@ -1313,7 +1344,8 @@ relay_cancel(CancelPacket * request)
 		if (info->client_key && info->client_key == request->key && info->pid == request->pid)
 		{
 			node = i % NUM_BACKENDS;
-			cancelling = &process_info[i / NUM_BACKENDS].cancelling;
+			child = i / NUM_BACKENDS;
+			cancelling = &process_info[child].cancelling;
 		}
 	}
 	if (node < 0)
@@ -1330,6 +1362,12 @@ relay_cancel(CancelPacket * request)
 	{
 		__sync_fetch_and_sub(cancelling, 1);
 		return true;
+	}
+	/* the backend cannot cancel a statement that it has not received */
+	if (gate_is_raised(GATE_PAUSE))
+	{
+		process_info[child].cancelled = true;
+		gate_wake(child);
 	}
 
 	if (*BACKEND_INFO(node).backend_hostname == '/')
@@ -1474,7 +1512,9 @@ relay_loop(void)
 	POOL_CONNECTION *client = relay.client;
 	POOL_CONNECTION *server = relay.server;
 	bool		ended = false;
+	sigset_t	before;
 
+	gate_defer_wakeups(&before);
 	for (;;)
 	{
 		struct pollfd fds[MAX_NUM_BACKENDS + 4];
@@ -1482,12 +1522,14 @@ relay_loop(void)
 		int			others = 0;
 		bool		listening;
 		bool		more;
+		bool		cancelled = is_held_statement_cancelled();
 		int			drain_ms = advance_drain();
 		int			i;
 
-		if (relay.stopped && relay.closing && !ended && down.start == down.end && relay.head_len == 0)
+		follow_promotion();
+		if (relay.stopped && (relay.closing || cancelled) && !ended && down.start == down.end && relay.head_len == 0)
 		{
-			close_stopped_session();
+			close_stopped_session(cancelled ? "a statement was canceled during a switchover" : "the pooler is shutting down");
 			break;
 		}
 		if (relay.parked && up.start == up.end)
@@ -1531,7 +1573,7 @@ relay_loop(void)
 				nodes[others++] = i;
 			}
 
-		i = poll(fds, 4 + others, more ? 0 : relay.gone || ended ? TIMEOUT_MS : drain_ms);
+		i = gate_poll(fds, 4 + others, more ? 0 : relay.gone || ended ? TIMEOUT_MS : drain_ms, &before);
 		if (i < 0 && errno == EINTR)
 			continue;
 		if (i < 0 || (i == 0 && !more && (relay.gone || ended)))
@@ -1573,6 +1615,7 @@ relay_loop(void)
 		if (down.start < down.end && !write_some(client, &down))
 			relay.gone = true;
 	}
+	sigprocmask(SIG_SETMASK, &before, NULL);
 }
 
 /*

@@ -6,6 +6,9 @@
 #ifndef GATE_H
 #define GATE_H
 
+#include <poll.h>
+#include <signal.h>
+
 #include "pool.h"
 
 /* The flags that the agent raises; ha/pgpool/session_gate.py describes them */
@@ -27,6 +30,7 @@ typedef struct
 {
 	int64		deadline;
 	int64		retrying_since;
+	bool		displaced;		/* a reader has taken its connection slot */
 }			LoginWait;
 
 extern int64 monotonic_ms(void);
@@ -37,6 +41,10 @@ extern void gate_mark_busy(int byte);
 extern void gate_mark_quiet(void);
 extern bool gate_claim(int node, bool as_primary);
 extern void gate_release(void);
+extern void gate_wake(int child);
+extern void gate_defer_wakeups(sigset_t *before);
+extern int	gate_poll(struct pollfd *fds, int count, int timeout_ms, const sigset_t *before);
+extern bool gate_displace_login(void);
 extern void gate_begin_wait(LoginWait * wait);
 extern bool gate_wait(POOL_CONNECTION * client, LoginWait * wait, bool reads, bool overtaken);
 extern bool gate_await_primary(POOL_CONNECTION * client);
