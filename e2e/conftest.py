@@ -59,7 +59,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--results", type=Path, metavar="FILE", help="also save each test's latest result in this JSON file"
     )
-    parser.addoption("--runs", type=int, default=1, help="how often test_applications.py kills each node")
+    parser.addoption(
+        "--runs",
+        type=int,
+        default=1,
+        help="repeats dead nodes (test_applications.py) and test_checking_pools.py",
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -7,6 +7,7 @@ import json
 import time
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -24,6 +25,7 @@ from e2e.applications.plain_postgres import restart_under
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
+from e2e.support.planned_work import injected
 from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, MULTI_NODE]
@@ -39,6 +41,22 @@ SETTINGS = (
 )
 RECOVERY_S = 10
 """How soon the applications work again after a node has died, and how much a plain PostgreSQL may be faster."""
+SLOW_TO_STOP = """
+trap 'stopping=1' TERM INT
+mkfifo /tmp/statements
+psql --no-psqlrc --set=ON_ERROR_STOP=1 --file=/tmp/statements "$URL" &
+exec 3>/tmp/statements
+echo "CREATE TABLE steps AS SELECT host(inet_client_addr()) AS step;" >&3
+until [ "$stopping" ]; do sleep 0.2; done
+sleep 20
+echo "INSERT INTO steps VALUES ('finished');" >&3
+exec 3>&-
+wait
+"""
+"""A client that records its pooler's address, and uses the same session 20 s after it was asked to stop.
+
+Without `pgpool.client_grace_s`, a terminating pooler pod has closed all sessions after 15 s.
+"""
 
 
 @dataclass(frozen=True)
@@ -205,3 +223,25 @@ def test_a_rollout_costs_little_more_than_a_restart(
     report(measured, "rollout", outcomes)
     for name, outcome in outcomes.items():
         assert outcome.downtime_s <= plain[name].downtime_s + RECOVERY_S, name
+
+
+def test_a_drained_nodes_pooler_outlives_its_client(
+    applications: Applications, target: KindTarget, tmp_path: Path
+) -> None:
+    other, primary, nodes = applications.other, applications.settle(), applications.instances()
+    # A drain of the primary's node would close the session with its switchover.
+    node = min({*nodes.values()} - {nodes[primary], applications.node})
+    client = pod("graphile", f"kube-flask/postgres:{builder.loaded_tags(other.settings)['postgres']}", node)
+    client["metadata"]["name"] = "slow-to-stop"
+    url = {"name": "URL", "valueFrom": {"secretKeyRef": {"name": "db-graphile", "key": "DATABASE_URL"}}}
+    client["spec"]["containers"][0] |= {"command": ["sh", "-c"], "args": [SLOW_TO_STOP], "env": [url]}
+    (tmp_path / "client.json").write_text(json.dumps(client))
+    other("apply", f"--filename={tmp_path / 'client.json'}")
+    psql = "exec", primary, "--container=postgres", "--", "psql", "--dbname=graphile", "-qAtc"
+    pooler = eventually(lambda: other(*psql, "TABLE steps").strip(), bool, within=DEADLINES.served)
+    local = "--selector=app.kubernetes.io/name=pgpool", f"--field-selector=spec.nodeName={node}"
+    assert pooler in other("get", "pods", *local, "--output=jsonpath={.items[*].status.podIP}").split()
+
+    with injected(target, "node-drained", node):
+        assert set(other(*psql, "TABLE steps").split()) == {pooler, "finished"}
+    applications.settle()

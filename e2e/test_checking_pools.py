@@ -1,29 +1,30 @@
 """At port 5432, planned work fails no transaction of a pool that checks its connections, and logins wait."""
 
 import time
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
 from functools import partial
 
 import pytest
-from sqlalchemy import create_engine
 
 from chaos.clients.postgres import Endpoint
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from chaos.targets.kind_entry import answers
+from e2e.clients import pools
+from e2e.clients.open_sessions import secret_variables
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.node_ports import READY_POOLERS_PORT, expose
+from e2e.support.planned_work import injected, roll_out
 from e2e.support.platform import log_in, primary, switch_over, wait_healthy
 from e2e.support.waiting import eventually
-from e2e.support.writers import Writers, write
-from e2e.test_postgres_parameters import ROLLOUT_S, pods, rolled_out
-from e2e.test_switchover import NO_PRIMARY_S, NOTICED_S, assert_no_client_errors, write_with_engine
+from e2e.support.writers import Attempt, Writers, write
+from e2e.test_switchover import NO_PRIMARY_S, NOTICED_S, START_S, assert_no_client_errors
 
 pytestmark = [pytest.mark.full, MULTI_NODE]
-CLIENTS, BUSY_S, CALM_S = 4, 0.05, 1.0
-"""Each of the two pools has this many clients. Those of the busy one never pause for long enough to count as quiet."""
+LOGINS, ERROR_LENGTH = 4, 200
 
 
 @pytest.fixture
@@ -38,49 +39,82 @@ def service(target: KindTarget, kubectl: Kubectl) -> Iterator[Endpoint]:
         kubectl("delete", "service", "checking-pools")
 
 
+@pytest.fixture(scope="module")
+def programs() -> pools.Programs:
+    if missing := pools.missing():
+        pytest.skip(f"needs {', '.join(missing)}")
+    return pools.install()
+
+
 @pytest.fixture
-def pools(target: KindTarget, service: Endpoint) -> Iterator[Writers]:
-    """Write through two SQLAlchemy pools with pre_ping, without any retry."""
-    connect = partial(log_in, target, service, "checks", connect_timeout=int(DEADLINES.promoted))
+def pooled(target: KindTarget, programs: pools.Programs, service: Endpoint) -> Iterator[Writers]:
+    """Write through all pools at once."""
     with Writers(target) as writers:
-        for name, every_s in (("busy", BUSY_S), ("calm", CALM_S)):
-            engine = create_engine(
-                "postgresql+psycopg2://", creator=connect, isolation_level="AUTOCOMMIT", pool_pre_ping=True
-            )
-            writers.callback(engine.dispose)
-            writers.start(
-                name, [partial(write_with_engine, engine)] * CLIENTS, every_s, continue_on_error=True
-            )
-        writers.wait_for_each()
+        pools.start_programs(writers, programs, secret_variables(service, target.access.clients.login()))
+        connect = partial(log_in, target, service, "checks", connect_timeout=int(DEADLINES.promoted))
+        pools.start_sqlalchemy(writers, connect)
+        writers.wait_for_each(START_S)
+        assert writers.failed() == []
         yield writers
 
 
-def test_a_switchover_fails_no_transaction(
-    target: KindTarget, kubectl: Kubectl, pools: Writers, measured: Measured
+def drain_every_node(target: KindTarget, _: Kubectl) -> None:
+    """Drain and uncordon each worker node, which has one instance."""
+    for number, instance in enumerate(target.facts().members):
+        if number:
+            wait_healthy(target)
+        with injected(target, "node-drained", instance):
+            pass
+
+
+WORK: dict[str, Callable[[KindTarget, Kubectl], object]] = {
+    "switchover": switch_over,
+    "pooler_rollout": partial(roll_out, workload="deployment/pgpool"),
+    "postgresql_rollout": partial(roll_out, workload="statefulset/postgres"),
+    "drains": drain_every_node,
+}
+
+
+def errors_by_pool(attempts: Iterable[Attempt]) -> dict[str, dict[str, int]]:
+    """Return how often each pool got each error."""
+    found: dict[str, Counter[str]] = defaultdict(Counter)
+    for one in attempts:
+        if one.error:
+            found[one.session.partition("/")[0]][one.error[:ERROR_LENGTH]] += 1
+    return {pool: dict(errors) for pool, errors in found.items()}
+
+
+@pytest.mark.parametrize("work", WORK)
+def test_planned_work_fails_no_transaction(
+    target: KindTarget,
+    kubectl: Kubectl,
+    pooled: Writers,
+    work: str,
+    measured: Measured,
+    pytestconfig: pytest.Config,
 ) -> None:
-    switch_over(target, kubectl)
-    assert_no_client_errors(pools, measured)
-
-
-def test_a_pooler_rollout_fails_no_transaction(
-    target: KindTarget, kubectl: Kubectl, pools: Writers, measured: Measured
-) -> None:
-    def names() -> set[str]:
-        return set(kubectl("get", "pods", "--output=name").split())
-
-    old = {f"pod/{pod.name}" for pod in target.access.kube.pods("pgpool")}
-    kubectl("rollout", "restart", "deployment/pgpool")
-    eventually(lambda: names() & old, lambda left: not left, within=ROLLOUT_S)
-    assert_no_client_errors(pools, measured)
-
-
-def test_a_postgresql_rollout_fails_no_transaction(
-    target: KindTarget, kubectl: Kubectl, pools: Writers, measured: Measured
-) -> None:
-    old = pods(target)
-    kubectl("rollout", "restart", "statefulset/postgres")
-    eventually(partial(rolled_out, target, old), bool, within=ROLLOUT_S)
-    assert_no_client_errors(pools, measured)
+    """One run in ten may have errors. Those of the pools that skip checks are only recorded."""
+    runs, failed_runs, seen = pytestconfig.getoption("runs"), {}, 0
+    for run in range(1, runs + 1):
+        began = time.monotonic()
+        WORK[work](target, kubectl)
+        wait_healthy(target)
+        pooled.wait_for_each()
+        attempts = pooled.attempts()[seen:]
+        seen, errors = seen + len(attempts), errors_by_pool(attempts)
+        figures = {
+            "seconds": round(time.monotonic() - began),
+            "transactions": len(attempts),
+            "longest_wait_s": pooled.longest_wait_s(began),
+        }
+        measured(f"run_{run:02}", {**figures, "errors": errors})
+        if errors.keys() - pools.SKIP_CHECKS:
+            failed_runs[run] = errors
+    measured("clean_runs", f"{runs - len(failed_runs)} of {runs}")
+    assert pooled.lost() == set()
+    assert len(failed_runs) <= runs // 10, failed_runs
+    last = {one.session: one for one in pooled.attempts()}
+    assert [one for one in last.values() if one.error] == [], "a pool has exited or has not recovered"
 
 
 def test_logins_wait_while_there_is_no_primary(target: KindTarget, measured: Measured) -> None:
@@ -98,7 +132,7 @@ def test_logins_wait_while_there_is_no_primary(target: KindTarget, measured: Mea
                 fault.inject()
             target.fault("pod-lost", old.name).inject()
             time.sleep(NOTICED_S)
-            writers.start("login", [once] * CLIENTS, CALM_S)
+            writers.start("login", [once] * LOGINS, pools.CALM_S)
             time.sleep(NO_PRIMARY_S)
         wait_healthy(target)
         assert_no_client_errors(writers, measured)

@@ -16,13 +16,13 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
+from e2e.support.planned_work import ROLLOUT_S
 from e2e.support.platform import primary, psql, wait_healthy
 from e2e.support.release import image_tag_settings
 from e2e.support.waiting import eventually
 
 RELOADED_S = 20
 """Timeout for a reload. Agents poll the settings and ALTER SYSTEM values every 5 s; the rest is margin."""
-ROLLOUT_S = 300
 STALLED_S = 20
 """Long enough to show that a rollout has stalled. It normally continues 5 s after an instance becomes ready."""
 AT_START = {

@@ -24,6 +24,7 @@ from chaos.targets.loads.pgbench_load import environment
 from e2e.clients import open_sessions
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.kubectl import Kubectl
+from e2e.support.planned_work import ROLLOUT_S, injected, roll_out
 from e2e.support.platform import (
     CONNECT_S,
     pgbouncer_endpoints,
@@ -36,7 +37,7 @@ from e2e.support.platform import (
 )
 from e2e.support.waiting import eventually
 from e2e.support.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
-from e2e.test_postgres_parameters import ROLLOUT_S, Apply, apply, parameter_values, pods, rolled_out  # noqa: F401  A fixture.
+from e2e.test_postgres_parameters import Apply, apply, parameter_values, pods, rolled_out  # noqa: F401  A fixture.
 
 SESSIONS = 200
 DRAINS = 20
@@ -112,18 +113,11 @@ def primary_fault(target: KindTarget, kind: str) -> Iterator[float]:
 
     Yields the monotonic time at which the injection finished.
     """
-    old, evictions = primary(target), target.access.control.evictions
-    fault = target.fault(kind, old.name)
-    try:
-        fault.inject()
+    old = primary(target)
+    with injected(target, kind, old.name):
         complete = time.monotonic()
         wait_new_primary(target, old, DEADLINES.cut_off)
         yield complete
-    finally:
-        fault.heal()
-        # Discard the eviction events, or the next test that records a history would include them.
-        while not evictions.empty():
-            evictions.get()
 
 
 def wait_until_pausing(
@@ -274,9 +268,7 @@ def test_only_a_transaction_that_outlasts_the_wait_is_terminated(
 def test_a_rollout_completes_without_client_errors(
     target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
 ) -> None:
-    old = pods(target)
-    kubectl("rollout", "restart", "statefulset/postgres")
-    eventually(partial(rolled_out, target, old), bool, within=ROLLOUT_S)
+    roll_out(target, kubectl, "statefulset/postgres")
     assert_no_client_errors(busy, measured)
 
 

@@ -14,7 +14,7 @@ from e2e.clients.programs import PROGRAMS
 from e2e.support.writers import EVERY_S, INSERT, Writers
 from synth.client_options import JDBC_OPTIONS, LIBPQ_OPTIONS
 
-__all__ = ["missing", "start"]
+__all__ = ["missing", "secret_variables", "start"]
 
 ENTRY_POINTS = {
     "Django": "sessions.py",
@@ -37,7 +37,7 @@ def start(writers: Writers, endpoints: Sequence[Endpoint], login: Login, session
     many = sessions // (len(endpoints) * (len(ENTRY_POINTS) + 1))
     prepared = {heading: PROGRAMS[heading].prepare() for heading in ENTRY_POINTS}
     for number, endpoint in enumerate(endpoints):
-        variables = {**os.environ, **_variables(endpoint, login)}
+        variables = {**os.environ, **secret_variables(endpoint, login)}
         psqls = [partial(_write_with_psql, _psql(writers, variables)) for _ in range(many)]
         writers.start(f"psql-{number}", psqls, EVERY_S)
         for heading, (folder, command) in prepared.items():
@@ -55,7 +55,7 @@ def start(writers: Writers, endpoints: Sequence[Endpoint], login: Login, session
             writers.follow(name, many, program)
 
 
-def _variables(endpoint: Endpoint, login: Login) -> dict[str, str]:
+def secret_variables(endpoint: Endpoint, login: Login) -> dict[str, str]:
     """Return the variables of a role's Secret, with every address pointing to `endpoint`."""
     password, address = quote(login.password, safe=""), f"{endpoint.host}:{endpoint.port}/{login.database}"
     uri, jdbc_options = f"postgresql://{login.user}:{password}@{address}", urlencode(JDBC_OPTIONS)

@@ -160,7 +160,9 @@ class Writers(ExitStack):
                 self._writing.discard(session)
                 return
 
-    def follow(self, name: str, many: int, program: subprocess.Popen[str]) -> None:
+    def follow(
+        self, name: str, many: int, program: subprocess.Popen[str], *, continue_on_error: bool = False
+    ) -> None:
         """Record the `row=NAME/SESSION/NUMBER SECONDS [ERROR]` lines of an external program with `many` sessions."""
         self._writing.update(f"{name}/{number}" for number in range(many))
 
@@ -173,7 +175,7 @@ class Writers(ExitStack):
                 row, seconds, *error = line.removeprefix("row=").strip().split(" ", 2)
                 session, now = row.rpartition("/")[0], time.monotonic()
                 self._attempts.append(Attempt(session, row, now - float(seconds), now, "".join(error)))
-                if error:
+                if error and not continue_on_error:
                     self._writing.discard(session)
             if not self._stopping.is_set():
                 now = time.monotonic()
