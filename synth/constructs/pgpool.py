@@ -18,6 +18,7 @@ from synth.constructs.pooler_services import (
     READ_ONLY_SERVICE,
     READ_WRITE_SERVICE,
     check_extra_service,
+    fixed_addresses,
 )
 from synth.constructs.rbac import add_agent_service_account
 from synth.constructs.scheduling import anti_affinity, beside, node_spread, zone_spread
@@ -57,9 +58,7 @@ def add_pgpool(chart: Construct, settings: Settings) -> None:
         chart,
         "writing",
         metadata=object_metadata(settings, READ_WRITE_SERVICE, NAME),
-        spec=_client_service(
-            settings, [*_client_ports(), *_relay_port(settings)], settings.pgpool.cluster_ip
-        ),
+        spec=_client_service(settings, [*_client_ports(), *_relay_port(settings)], READ_WRITE_SERVICE),
     )
     k8s.KubeService(
         chart,
@@ -68,7 +67,8 @@ def add_pgpool(chart: Construct, settings: Settings) -> None:
         spec=_read_only_service(settings),
     )
     _add_external_service(chart, settings)
-    if settings.pgpool.extra_service:
+    # In its source's namespace, a copy would redirect the source's applications to itself.
+    if settings.pgpool.extra_service and settings.restore.purpose != "copy":
         _add_extra_service(chart, settings)
     add_move_forwarder(chart, settings)
     # Pooler pods hold no data, so an unhealthy one must never block a drain.
@@ -76,11 +76,11 @@ def add_pgpool(chart: Construct, settings: Settings) -> None:
     k8s.KubeDeployment(chart, "pools", metadata=object_metadata(settings, NAME), spec=_deployment(settings))
 
 
-def _client_service(settings: Settings, ports: list[k8s.ServicePort], address: str = "") -> k8s.ServiceSpec:
+def _client_service(settings: Settings, ports: list[k8s.ServicePort], name: str = "") -> k8s.ServiceSpec:
     """Return a Service for clients in the cluster. Its cluster IP has only ready pods, whatever a DNS cache holds."""
     return k8s.ServiceSpec(
         type="ClusterIP",
-        cluster_ip=address or None,
+        cluster_ip=fixed_addresses(settings).get(settings.host(name)) if name else None,
         # `internalTrafficPolicy: Local` would drop the connections of a node that has no ready pooler pod.
         traffic_distribution="PreferSameNode" if settings.pgpool.node_local else None,
         selector=selector_labels(NAME, settings.part_of),
@@ -130,7 +130,7 @@ def _read_only_service(settings: Settings) -> k8s.ServiceSpec:
     includes only ready pods.
     """
     port = k8s.ServicePort(name="read", port=PORT, target_port=named_port("read"))
-    return _client_service(settings, [port], settings.pgpool.read_only_cluster_ip)
+    return _client_service(settings, [port], READ_ONLY_SERVICE)
 
 
 def _add_external_service(chart: Construct, settings: Settings) -> None:

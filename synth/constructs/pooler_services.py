@@ -40,6 +40,9 @@ def check_extra_service(settings: Settings) -> None:
 
 def fixed_addresses(settings: Settings) -> dict[str, str]:
     """Return the cluster IPs that the settings fix, by host name. Only those outlast the deletion of a Service."""
+    if settings.restore.purpose == "copy":
+        # The addresses are the source's, which accepts the same passwords.
+        return {}
     pool = settings.pgpool
     addresses = {READ_WRITE_SERVICE: pool.cluster_ip, READ_ONLY_SERVICE: pool.read_only_cluster_ip}
     return {settings.host(service): address for service, address in addresses.items() if address}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import field
 from datetime import date, datetime
 from typing import Annotated, Any, Literal
@@ -246,11 +247,12 @@ class Restore:
         """Whether a cluster without data is restored from a backup."""
         return self.lineage not in ("", "none")
 
-    def check_purpose(self, copied_roles: list[str]) -> None:
-        """Refuse to guess whether a restore gets rights in applications' namespaces. Either guess can stop them."""
-        if copied_roles and self.purpose == "auto" and self.lineage not in ("", "none", "current"):
+    def check_purpose(self, copied_roles: list[str], addresses: Sequence[str] = ()) -> None:
+        """Refuse to guess whether a restore gets applications' Secrets and addresses. Either guess can stop them."""
+        shared = [*(f"the rights of roles.{one}" for one in copied_roles), *addresses]
+        if shared and self.purpose == "auto" and self.lineage not in ("", "none", "current"):
             why = (
-                f"is needed, because a copy must not get the rights of roles.{copied_roles[0]}; write copy, "
+                f"is needed, because a copy must not get {shared[0]}; write copy, "
                 "or replacement if the source is gone. If this installation runs already, remove restore.lineage"
             )
             require(False, "restore.purpose", why)

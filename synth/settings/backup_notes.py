@@ -79,6 +79,7 @@ def _purpose(settings: Settings) -> Iterator[str]:
     shared = [
         *(["site"] if settings.site.name else []),
         *(f"roles.{name}.namespaces" for name in settings.copied_roles),
+        *settings.client_addresses,
     ]
     if restore.purpose == "replacement":
         yield (

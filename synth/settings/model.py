@@ -145,7 +145,7 @@ class Settings:
             "requires the `backup` settings of the repository to restore from",
         )
         self.site.check(self.backup)
-        self.restore.check_purpose(self.copied_roles)
+        self.restore.check_purpose(self.copied_roles, self.client_addresses)
         self.monitoring.check(self.databases)
         validate_databases(self.all_databases, self.roles, self.postgres.packages, self.postgres.version)
         require_reachable(self.network, self.pgpool, self.monitoring)
@@ -180,6 +180,16 @@ class Settings:
         roles = self.roles.items()
         elsewhere = [f"{name}.namespaces" for name, role in roles if set(role.namespaces) - {self.namespace}]
         return elsewhere + [f"{name}.secret_name" for name, role in roles if role.secret_name]
+
+    @property
+    def client_addresses(self) -> list[str]:
+        """The settings with addresses that `name` does not change, so that a copy would take them from its source."""
+        values = {
+            "pgpool.extra_service": self.pgpool.extra_service,
+            "pgpool.cluster_ip": self.pgpool.cluster_ip,
+            "pgpool.read_only_cluster_ip": self.pgpool.read_only_cluster_ip,
+        }
+        return [name for name, value in values.items() if value]
 
     @property
     def _todo_connections(self) -> int:

@@ -3,12 +3,13 @@
 import pytest
 
 from ha.databases.declared import Declared
-from synth.constructs.pooler_services import check_extra_service
+from synth.constructs.pooler_services import check_extra_service, host_aliases
 from synth.settings import Settings
 from synth.settings.load import UsageError, load
 from synth.settings.value_types import SettingsError
 
 LOCAL = "pgpool.node_local=true"
+LINEAGE = "20261218-210405-3f9c"
 
 
 @pytest.mark.parametrize(
@@ -60,6 +61,34 @@ def test_the_extra_service_replaces_no_other():
     for name, host in (("pgpool-ro", "old"), ("old", "old"), ("old", "other,old.kube-flask.svc")):
         with pytest.raises(SettingsError, match=name):
             check(name, host)
+
+
+@pytest.mark.parametrize(
+    "address", ["extra_service=old", "cluster_ip=10.96.0.54", "read_only_cluster_ip=10.96.0.55"]
+)
+def test_a_restore_must_say_whether_it_takes_its_sources_addresses(address):
+    sets, said = [f"pgpool.{address}", f"restore.lineage={LINEAGE}", "backup.kind=volume"], []
+    with pytest.raises(UsageError, match="a copy must not get"):
+        load(sets=sets)
+    assert host_aliases(load(sets=[*sets, "restore.purpose=copy"], say=said.append)) == []
+    assert any(f"pgpool.{address.partition('=')[0]} will have no effect" in line for line in said)
+    assert bool(host_aliases(load(sets=[*sets, "restore.purpose=replacement"]))) == ("_ip" in address)
+
+
+@pytest.mark.full
+def test_a_copy_leaves_its_sources_service_and_addresses_alone():
+    from kube_flask import PostgresCluster
+
+    # isort: split
+    import cdk8s
+
+    chart = cdk8s.Chart(cdk8s.App(), "shop", namespace="shop")
+    pool = {"cluster_ip": "10.96.0.54", "read_only_cluster_ip": "10.96.0.55", "extra_service": "old"}
+    settings = {"name": "a", "databases": {"shop": {}}, "pgpool": pool, "restore": {"purpose": "copy"}}
+    PostgresCluster(chart, "copy", settings)
+    docs = chart.to_json()
+    assert "old" not in {one["metadata"]["name"] for one in docs}
+    assert "10.96.0.5" not in str(docs)
 
 
 @pytest.mark.full
