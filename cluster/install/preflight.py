@@ -100,8 +100,11 @@ def suggestions(facts: Facts, settings: Settings) -> list[Problem]:
     return [found] if found else []
 
 
-def _pooler_nodes(facts: Facts, settings: Settings) -> int | None:
-    return None if facts.nodes is None else len(eligible_nodes(facts.nodes, settings.pgpool.pods))
+def _pooler_nodes(facts: Facts, settings: Settings) -> poolers.Nodes | None:
+    if facts.nodes is None:
+        return None
+    own = eligible_nodes(facts.nodes, settings.pgpool.pods)
+    return poolers.Nodes(len(own), sum(one not in own for one in eligible_nodes(facts.nodes, Pods())))
 
 
 def eligible_nodes(nodes: Iterable[Object], pods: Pods) -> list[Object]:

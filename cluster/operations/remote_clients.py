@@ -13,16 +13,16 @@ from typing import NamedTuple
 from cluster.kubectl import Kubectl
 from cluster.operations.diagnosis import Problem
 from cluster.operations.installation import Installation
-from synth.settings.ports import POOLED_PORT, PORT, READ_PORT
+from synth.settings.ports import POOLED_PORT, PORT, READ_PORT, RELAY_PORT
 
-__all__ = ["Pod", "check", "client_addresses", "notes"]
+__all__ = ["Pod", "check", "client_addresses", "notes", "parse_pods"]
 
 ESTABLISHED = "01"
 TIMEOUT_S, NAMED = 10, 5
 RUNNING = (
     "--field-selector=status.phase=Running",
     "--output=jsonpath={range .items[*]}"
-    '{.metadata.namespace} {.metadata.name} {.spec.nodeName} {.status.podIPs[*].ip}{"\\n"}{end}',
+    '{.metadata.namespace} {.metadata.name} {.spec.nodeName} {.status.hostIP} {.status.podIPs[*].ip}{"\\n"}{end}',
 )
 NO_POOLER = (
     "from nodes without a pooler pod",
@@ -33,7 +33,7 @@ OTHER_POOLER = (
     "restart these pods; if that does not help, check that their host is pgpool-rw or pgpool-ro, and that the "
     "cluster's Service proxy supports trafficDistribution: PreferSameNode",
 )
-UNKNOWN = "from outside the cluster, or from pods that you may not list", ""
+UNKNOWN = "from outside the cluster, a node's network, or pods that you may not list", ""
 
 
 class Pod(NamedTuple):
@@ -63,8 +63,15 @@ def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
 
 
 def _pods(kubectl: Kubectl, *options: str) -> list[Pod]:
-    rows = map(str.split, (kubectl.try_run("get", "pods", *options, *RUNNING) or "").splitlines())
-    return [Pod(namespace, name, node, tuple(addresses)) for namespace, name, node, *addresses in rows]
+    return parse_pods(kubectl.try_run("get", "pods", *options, *RUNNING) or "")
+
+
+def parse_pods(output: str) -> list[Pod]:
+    """Parse kubectl's list. A node's address identifies no pod, because clients of a NodePort appear to have it too."""
+    rows = (row for row in map(str.split, output.splitlines()) if len(row) > 3)
+    return [
+        Pod(space, name, node, () if host in own else tuple(own)) for space, name, node, host, *own in rows
+    ]
 
 
 def client_addresses(table: str) -> Iterator[str]:
@@ -72,7 +79,7 @@ def client_addresses(table: str) -> Iterator[str]:
     for _, local, remote, state, *_ in map(str.split, table.splitlines()):
         if (
             state == ESTABLISHED
-            and int(local[-4:], 16) in (PORT, READ_PORT, POOLED_PORT)
+            and int(local[-4:], 16) in (PORT, READ_PORT, POOLED_PORT, RELAY_PORT)
             and local[:-5] != remote[:-5]
         ):
             # The kernel prints 32-bit words in its own byte order, and all images are for little-endian machines.

@@ -42,3 +42,12 @@ def test_an_existing_service_keeps_its_address(address, remedies):
     live[Key("Service", "pgpool-rw", "kube-flask")]["spec"]["clusterIP"] = "10.96.0.54"
     found = problems(replace(GOOD, live=live), load(sets=[f"pgpool.cluster_ip={address}"]), WANTED, "kubectl")
     assert [one.remedy for one in found if not one.is_note] == remedies
+
+
+@pytest.mark.parametrize(("sets", "said"), [([], []), ([LOCAL], ["only 3 of 13 nodes get a pooler pod"])])
+def test_the_applications_nodes_count_when_the_poolers_have_their_own(sets, said):
+    facts = replace(GOOD, version="v1.34.0", nodes=[*[node({"pool": "db"})] * 3, *[node()] * 10])
+    settings = load(sets=["pgpool.pods.node_selector.pool=db", *sets])
+    found = [*problems(facts, settings, WANTED, "kubectl"), *suggestions(facts, settings)]
+    assert [one.what for one in found] == said
+    assert not any("replicas" in one.remedy for one in found)
