@@ -19,6 +19,17 @@ from synth.settings.quantity import memory_mb
 
 __all__ = ["next_steps", "source_values"]
 
+AS_DEPENDENCY = (
+    "postgresql-ha must be a dependency of your own chart, with the same release name. Put the values below under\n"
+    "its name."
+)
+RETENTION = "persistentVolumeClaimRetentionPolicy"
+IF_ENABLED = (
+    ("metrics.enabled", "metrics.enabled", False),
+    (f"{RETENTION}.enabled", f"{RETENTION}.whenDeleted", "Retain"),
+)
+"""Each feature of the chart that needs another value during the move, with that key and its value."""
+
 
 def next_steps(draft: Draft, file: Path) -> list[str]:
     """Return the lines that tell the user how to go on."""
@@ -32,18 +43,21 @@ def next_steps(draft: Draft, file: Path) -> list[str]:
         return [*images, f"Deploy with `kube-flask deploy{option}`, and see {BITNAMI_PAGE} for the data."]
     pod = f"{draft.value('name')}-postgres-0" if draft.value("name") else "postgres-0"
     command = f"kubectl -n {draft.value('namespace')} exec {pod} -- ha move"
-    has_own_lines = bool(draft.release.text("postgresql.extendedConf", "postgresql.extendedConfCM"))
+    parent = [] if draft.release.key else [AS_DEPENDENCY]
     return [
         *images,
+        *parent,
         f"1. Add the chart that `kube-flask synth --format helm{option}` writes. Add these values to the old chart,",
-        f"   which restarts its instances{', and keep your own lines of extendedConf' if has_own_lines else ''}:",
+        "   which restarts its instances:",
         _block(draft, source_values(draft)),
+        *_extended_conf(draft),
         f"   Wait until this succeeds: {command} --wait",
         f"2. Set move.switch to true in {file}, write the chart again, and add this value to the old chart:",
         _block(draft, {"pgpool": {"replicaCount": 0}}),
         *_application(draft),
         f'   Wait until this shows the phase "switched": {command} --json',
-        f"3. Remove the old chart. Remove {' and '.join(_temporary(draft))} from {file}, and write the chart again.",
+        f"3. Save the Secret {draft.release.secret}, and disable the old chart. Do not run `helm uninstall`.",
+        f"   Remove {' and '.join(_temporary(draft))} from {file}, and write the chart again.",
         f"{BITNAMI_PAGE} explains each step and its way back.",
     ]
 
@@ -51,7 +65,8 @@ def next_steps(draft: Draft, file: Path) -> list[str]:
 def source_values(draft: Draft) -> dict[str, Any]:
     """Return the values that make the release a source for logical replication.
 
-    The chart's probes and exporter log in as the application's role, which the switch locks out.
+    The chart's probes and exporter log in as the application's role, which the switch locks out. The old volumes are
+    the way back, so they must outlast the chart.
     """
     release = draft.release
     port = release.text("postgresql.containerPort", "postgresql.containerPorts.postgresql")
@@ -69,8 +84,18 @@ def source_values(draft: Draft) -> dict[str, Any]:
         "customReadinessProbe": probe,
         "customLivenessProbe": merged(probe, {"initialDelaySeconds": 30, "failureThreshold": 6}),
     }
-    metrics = {"metrics": {"enabled": False}} if is_on(at(release.values, "metrics.enabled")) else {}
-    return {"postgresql": found, **metrics}
+    if is_on(at(release.values, "postgresql.startupProbe.enabled")):
+        found["customStartupProbe"] = merged(probe, {"failureThreshold": 60})
+    needed = [(key, value) for switch, key, value in IF_ENABLED if is_on(at(release.values, switch))]
+    return merged({"postgresql": found}, *(nested(key, value) for key, value in needed))
+
+
+def _extended_conf(draft: Draft) -> list[str]:
+    if config_map := draft.release.text("postgresql.extendedConfCM"):
+        return [f"   The chart ignores extendedConf, so add those lines to the ConfigMap {config_map} first."]
+    return (
+        ["   Keep your own lines of extendedConf."] if draft.release.text("postgresql.extendedConf") else []
+    )
 
 
 def _application(draft: Draft) -> list[str]:

@@ -21,7 +21,7 @@ UNSUPPORTED = {
     r"(global\.)?ldap": "roles log in with the passwords in their Secrets",
     r"postgresql\.pgHbaTrustAll": "every login needs a password",
     r"postgresql\.(pghbaRemoveFilters|postgresConnectionLimit)": "restrict logins with postgres.pg_hba",
-    r"postgresql\.(configuration|extendedConf)CM": "the ConfigMap was not read; copy it into postgres.parameters",
+    r"postgresql\.(configuration|extendedConf)CM": "copy into postgres.parameters what is not translated above",
     rf"{POD}initdbScripts(CM|Secret)?": "no script runs: the move copies its results; declare its databases and roles",
     rf"{POD}extraEnvVars(CM|Secret)?": "Bitnami's variables have no effect here; add others with `patches`",
     rf"{POD}(sidecars|(i|extraI)nitContainers|extraVolume(s|Mounts)|hostAliases|schedulerName)": PATCH,

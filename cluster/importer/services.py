@@ -34,6 +34,10 @@ def translate_services(draft: Draft) -> None:
             "backup.kind", "volume", key, why="with point-in-time recovery instead of dumps; prefer a bucket"
         )
         _size(draft, "backup.cronjob.storage.size", "backup.size")
+        if not draft.release.text("backup.cronjob.storage.existingClaim"):
+            draft.notes.append(
+                "Removing the chart deletes the volume with its dumps; copy those that you need."
+            )
     else:
         draft.notes.append("There are no backups until you set `backup`; see docs/how-to/backups.md.")
 
@@ -68,6 +72,9 @@ def _service(draft: Draft) -> None:
         return
     draft.set(
         "pgpool.service_type", text(kind), key, why="the Service pgpool-external, which gets a new address"
+    )
+    draft.notes.append(
+        "Step 3 ends the chart's external address; give its clients that of pgpool-external first."
     )
     key, policy = draft.take("service.externalTrafficPolicy")
     draft.set("pgpool.external_traffic", text(policy), key)

@@ -21,6 +21,11 @@ def translate(release: Release) -> Draft:
     key, override = draft.take("namespaceOverride")
     if DNS_LABEL.fullmatch(namespace := str(override or release.namespace)):
         draft.set("namespace", namespace, *([key] if override else []))
+        if override and namespace != release.namespace:
+            draft.notes.append(
+                f"kube-flask's chart follows the release's namespace, and must be in {namespace}. If the release is "
+                "in another one, the chart needs a release of its own, and step 3 interrupts the application."
+            )
     elif override:
         draft.remark(key, "unsupported", "it is not the name of a namespace")
     draft.set("todo.enabled", False)

@@ -95,7 +95,7 @@ def release_of(
         "fullnameOverride": name,
         "pgpool.customUsersSecret": custom_users_secret(objects, stateful_set),
         "pgpool.customUsers.usernames": custom_users,
-        "backup.enabled": bool(_find(objects, "CronJob", f"{name}-pgdumpall")) or None,
+        "backup.enabled": bool(_find(objects, "CronJob", f"{name}-postgresql-pgdumpall")) or None,
         **dict(_postgresql(stateful_set)),
         **dict(_workload("postgresql", stateful_set, objects)),
         **dict(_workload("pgpool", pgpool, objects)),
@@ -110,10 +110,7 @@ def release_of(
         namespace=text(at(stateful_set, "metadata.namespace")),
         version=chart[2] if chart else "",
         selector=mapping(at(service, "spec.selector")),
-        notes=(
-            "NetworkPolicies, ServiceMonitors and extra volumes were not read.",
-            "If postgresql-ha is a subchart, put the values of the next steps under its name.",
-        ),
+        notes=("NetworkPolicies, ServiceMonitors and extra volumes were not read.",),
     )
 
 
@@ -155,6 +152,12 @@ def _postgresql(stateful_set: Object) -> Iterator[tuple[str, Any]]:
     claim = next(iter(items(at(stateful_set, "spec.volumeClaimTemplates"))), None)
     yield "persistence.size", at(claim, "spec.resources.requests.storage")
     yield "persistence.storageClass", at(claim, "spec.storageClassName")
+    if at(stateful_set, "spec.persistentVolumeClaimRetentionPolicy.whenDeleted") == "Delete":
+        yield "persistentVolumeClaimRetentionPolicy", {"enabled": True, "whenDeleted": "Delete"}
+    yield "postgresql.startupProbe.enabled", "startupProbe" in _container(stateful_set) or None
+    extended = at(volumes.get("postgresql-extended-config"), "configMap.name")
+    is_generated = text(extended).endswith("-postgresql-extended-configuration")
+    yield "postgresql.extendedConfCM", None if is_generated else extended
     yield "persistence.existingClaim", at(volumes.get("data"), "persistentVolumeClaim.claimName")
     yield "metrics.enabled", "metrics" in _by_name(at(stateful_set, f"{POD}.containers")) or None
     yield "postgresql.initdbScriptsSecret", at(volumes.get("custom-init-scripts-secret"), "secret.secretName")

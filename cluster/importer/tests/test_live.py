@@ -15,6 +15,7 @@ metadata:
   labels: {app.kubernetes.io/instance: application, helm.sh/chart: db-16.3.4}
 spec:
   replicas: 5
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}
   volumeClaimTemplates: [{spec: {storageClassName: fast, resources: {requests: {storage: 20Gi}}}}]
   template:
     metadata: {labels: {app.kubernetes.io/instance: git, role: data, team: a}}
@@ -23,6 +24,7 @@ spec:
         - name: postgresql
           image: example.org/postgresql-repmgr:16.4.0-debian-12-r1
           resources: {requests: {cpu: 250m, memory: 256Mi}, limits: {cpu: 375m, memory: 384Mi}}
+          startupProbe: {}
           env:
             - {name: REPMGR_PARTNER_NODES, value: a}
             - {name: POSTGRES_USER, value: gitea}
@@ -34,6 +36,8 @@ spec:
         - {name: postgresql-extended-config, configMap: {name: more}}
 ---
 {kind: ConfigMap, metadata: {name: more}, data: {override.conf: work_mem = 8MB}}
+---
+{kind: CronJob, metadata: {name: git-db-postgresql-pgdumpall}}
 ---
 {kind: Service, metadata: {name: git-db-pgpool}, spec: {selector: {a: b}}}
 ---
@@ -71,6 +75,8 @@ def test_the_objects_give_the_values(name):
     )
     assert release.values == {
         "fullnameOverride": "git-db",
+        "backup": {"enabled": True},
+        "persistentVolumeClaimRetentionPolicy": {"enabled": True, "whenDeleted": "Delete"},
         "persistence": {"size": "20Gi", "storageClass": "fast"},
         "pgpool": {"replicaCount": 2, "customUsersSecret": "users", "customUsers": {"usernames": "report"}},
         "postgresql": {
@@ -83,6 +89,8 @@ def test_the_objects_give_the_values(name):
             "maxConnections": "300",
             "extraEnvVars": [{"name": "POSTGRESQL_TIMEZONE", "value": "UTC"}],
             "extendedConf": "work_mem = 8MB",
+            "extendedConfCM": "more",
+            "startupProbe": {"enabled": True},
         },
     }
 

@@ -196,3 +196,24 @@ def test_the_steps_give_the_old_charts_values_under_its_key():
     assert first["metrics"] == {"enabled": False}
     assert "Give the application the user app and the database app" in " ".join(lines)
     assert "Remove move and roles.a.password_from from my.yaml" in " ".join(lines)
+
+
+@pytest.mark.parametrize(
+    ("values", "advice"),
+    [
+        ("postgresql: {extendedConfCM: mine}", "add those lines to the ConfigMap mine"),
+        ("postgresql: {extendedConf: work_mem = 8MB}", "Keep your own lines"),
+        ("postgresql: {startupProbe: {enabled: true}}", "customStartupProbe: {exec:"),
+        ("persistentVolumeClaimRetentionPolicy: {enabled: true, whenDeleted: Delete}", "whenDeleted: Retain"),
+        ("backup: {enabled: true}", "deletes the volume with its dumps"),
+        ("service: {type: NodePort}", "ends the chart's external address"),
+        ("namespaceOverride: other", "must be in other"),
+    ],
+)
+def test_the_report_names_what_a_step_would_break(values, advice):
+    def printed(text):
+        draft, _ = translated(text)
+        return " ".join(report(draft, [], next_steps(draft, Path("my.yaml"))).split())
+
+    assert advice in printed(values)
+    assert advice not in printed(SHOP)
