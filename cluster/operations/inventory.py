@@ -20,7 +20,7 @@ __all__ = ["NO_READY_POD", "Entry", "check", "compare"]
 
 Object = Mapping[str, Any]
 UNKNOWN_KIND = "the server doesn't have a resource type"
-APPLY = "apply the manifests again (kubectl apply --server-side -f dist)"
+APPLY = "apply the manifests again (kubectl apply --server-side -f dist, or helm upgrade)"
 UPGRADE = "run helm upgrade with the same chart and values"
 NO_READY_POD = "no ready pod"
 THREADS = 4

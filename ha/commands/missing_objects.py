@@ -24,7 +24,7 @@ __all__ = ["EXPECTED", "READABLE", "MissingObjects"]
 
 EXPECTED = CONFIG.with_name("objects.json")
 WITHIN_S = 2.0
-APPLY = "apply the manifests again (kubectl apply --server-side -f dist)"
+APPLY = "apply the manifests again (kubectl apply --server-side -f dist, or helm upgrade)"
 RECOVERABLE = ("passwords", "passphrase", "role")
 """The kinds of Secrets in objects.json whose values outlast their deletion in the running pods."""
 READABLE = ("passwords", "passphrase", "credentials", "certificate", "other", "role")
