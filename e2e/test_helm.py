@@ -3,7 +3,8 @@
 import subprocess
 import sys
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
@@ -12,12 +13,13 @@ from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support import helm
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
-from e2e.support.other_deployment import GUARDS, OtherDeployment
+from e2e.support.other_deployment import GUARDS, OtherDeployment, uninstall
 from e2e.support.waiting import eventually
 from e2e.test_grow import GROWN_S, claims, expanding, grow, resize
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
+NOTE = "pgpool.service_annotations.note"
 TIMEOUT_S = 600
 WAIT = "--wait", f"--timeout={TIMEOUT_S}s"
 
@@ -30,6 +32,7 @@ class Release:
     deployment: OtherDeployment
     sets: list[str]
     rows: int = 0
+    charts: dict[tuple[str, ...], str] = field(default_factory=dict)
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         settings = self.deployment.settings
@@ -43,8 +46,13 @@ class Release:
         return done.stdout
 
     def chart(self, *sets: str) -> str:
-        self.deployment.synth(*self.sets, *sets, options=["--format=helm"])
-        return str(self.deployment.folder / self.deployment.out)
+        """Return the folder of the chart with these further settings, which is written once."""
+        every = (*self.sets, *sets)
+        if every not in self.charts:
+            writer = replace(self.deployment, out=f"chart-{len(self.charts)}")
+            writer.synth(*every, options=["--format=helm"])
+            self.charts[every] = str(writer.folder / writer.out)
+        return self.charts[every]
 
     @property
     def revision(self) -> str:
@@ -88,7 +96,7 @@ def release(
 ) -> Iterator[Release]:
     namespace = f"helm{request.param}"
     own, front = replace(settings, namespace=namespace), f"{namespace}-front"
-    deployment = OtherDeployment(own, Kubectl(own), tmp_path_factory.mktemp("helm"), namespace, out="chart")
+    deployment = OtherDeployment(own, Kubectl(own), tmp_path_factory.mktemp("helm"), namespace)
     sets = ["databases.shop=", f"roles.shop.namespaces={front}"]
     made = Release(helm.program(settings, request.param), deployment, sets)
     deployment("create", "namespace", front)
@@ -110,19 +118,24 @@ def release(
 
 
 def test_an_installed_release_passes_its_test_and_leaves_the_namespace_alone(release: Release) -> None:
-    assert release("test", "db", "--logs").count("PostgreSQL ") == 2
+    with ThreadPoolExecutor() as threads:
+        tested = threads.submit(release, "test", "db", "--logs")
+        refused = release.deployment.deploy(*release.sets, options=["--dry-run"])
+    assert tested.result().count("PostgreSQL ") == 2
     release.assert_healthy()
     release.assert_copied()
     release.deployment("delete", "namespace", release.deployment.namespace, "--dry-run=server")
-    refused = release.deployment.deploy(*release.sets, options=["--dry-run"])
     assert refused.returncode == 1
     assert "the Helm release db manages" in " ".join((refused.stdout + refused.stderr).split())
 
 
 def test_helm_test_and_status_notice_a_deleted_service_and_an_upgrade_restores_it(release: Release) -> None:
     release.deployment("delete", "service/pgpool-rw")
-    assert release.run("test", "db").returncode != 0
-    assert "helm upgrade" in " ".join(release.deployment.status().stdout.split())
+    with ThreadPoolExecutor() as threads:
+        # The test pod tries for a minute.
+        tested = threads.submit(release.run, "test", "db")
+        assert "run helm upgrade" in " ".join(release.deployment.status().stdout.split())
+    assert tested.result().returncode != 0
     release("upgrade", "db", release.chart(), *WAIT)
     release("test", "db")
     release.assert_healthy()
@@ -145,18 +158,22 @@ def test_an_upgrade_and_its_rollback_replace_pods_and_jobs(release: Release) -> 
 
 
 @pytest.mark.parametrize(
-    ("setting", "message"),
-    [("postgres.nodes=1", "cannot shrink to one instance"), ("secret=other", "whose cluster/secret is")],
+    ("setting", "message", "undo"),
+    [
+        pytest.param("postgres.nodes=1", "cannot shrink to one instance", "upgrade", id="upgrade"),
+        pytest.param("secret=other", "whose cluster/secret is", "rollback", id="rollback"),
+    ],
 )
-def test_a_refused_upgrade_keeps_serving_and_is_undone(release: Release, setting: str, message: str) -> None:
+def test_a_refused_upgrade_keeps_serving_and_is_undone(
+    release: Release, setting: str, message: str, undo: str
+) -> None:
     good, pods = release.revision, release.instances()
     assert message in release.run("upgrade", "db", release.chart(setting), *WAIT).stderr
     release.assert_serves()
-    if release("version", "--short").startswith("v3."):
-        # Helm 3 refuses to roll back to a Job that exists, but that the failed revision lacks.
-        release("upgrade", "db", release.chart(), *WAIT)
-    else:
-        release("rollback", "db", good, *WAIT)
+    if undo == "rollback" and release("version", "--short").startswith("v3."):
+        # Helm 3 refuses a Job that exists, but that the last revision lacks. The failed rollback's revision has it.
+        assert "no Job with the name" in release.run("rollback", "db", good).stderr
+    release(undo, "db", good if undo == "rollback" else release.chart(), *WAIT)
     release.assert_healthy()
     assert release.instances() == pods
 
@@ -211,17 +228,20 @@ def test_a_reinstall_finds_the_data(release: Release) -> None:
 @pytest.mark.parametrize("major", helm.VERSIONS, ids="helm{}".format)
 def test_helm_adopts_an_installation_of_kubectl(settings: Settings, tmp_path: Path, major: int) -> None:
     own, sets = replace(settings, namespace=f"adopted{major}"), ["databases.shop=", "postgres.nodes=1"]
+    sets += ["pgpool.replicas=1", f"{NOTE}=old"]
     plain = OtherDeployment(own, Kubectl(own), tmp_path, own.namespace)
-    release = Release(helm.program(settings, major), replace(plain, out="chart"), sets)
+    release = Release(helm.program(settings, major), plain, sets)
     try:
         plain.apply(*sets)
         release.assert_healthy()
-        force = ["--force-conflicts"] if major > 3 else []
-        release("install", "db", release.chart(), "--take-ownership", *force, *WAIT)
+        client_side = ["--server-side=false"] if major > 3 else []
+        release("install", "db", release.chart(), "--take-ownership", *client_side, *WAIT)
+        # With server-side apply, each change of a field that kubectl has set would be a conflict.
+        release("upgrade", "db", release.chart(f"{NOTE}=new"), *WAIT)
+        assert plain.kubectl.get("service/pgpool-external")["metadata"]["annotations"]["note"] == "new"
         release.assert_healthy()
         release("test", "db")
         with pytest.raises(Refused, match="was not deleted"):
             plain("delete", "namespace", own.namespace, "--dry-run=server")
     finally:
-        plain("annotate", "namespace", own.namespace, "kube-flask/volumes=delete")
-        plain("delete", plain.files, "--ignore-not-found", "--wait=false")
+        uninstall(plain.kubectl, own.namespace)
