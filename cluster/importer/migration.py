@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 from cluster.importer.databases import SUPERUSER, application_role, custom_users
 from cluster.importer.draft import Draft
 from cluster.importer.release import EXISTING_SECRET
+from cluster.importer.values import at, is_on, text
 from synth.settings import versions
 from synth.settings.value_types import DNS_LABEL, DNS_NAME
 
@@ -35,6 +37,7 @@ def translate_migration(draft: Draft, databases: Mapping[str, str]) -> None:
         draft.notes.append(f"PostgreSQL {release.major} is too old for `move`; {DUMP}.")
     else:
         _move(draft, databases)
+        draft.notes += _forwarder_notes(release.values)
 
 
 def _why_no_names(draft: Draft, databases: Mapping[str, str]) -> str:
@@ -95,3 +98,11 @@ def _move(draft: Draft, databases: Mapping[str, str]) -> None:
     draft.notes.append(
         f"Only these databases move: {', '.join(databases.values())}. Declare any others that were created with SQL."
     )
+
+
+def _forwarder_notes(values: Mapping[Any, Any]) -> Iterator[str]:
+    """Yield what would stop the forwarders, which have the old pgpool's labels and pass sessions on unchanged."""
+    if is_on(at(values, "pgpool.tls.enabled")) and not is_on(at(values, "postgresql.tls.enabled")):
+        yield "From step 1, sessions bypass the old pgpool. If clients require TLS, first enable postgresql.tls."
+    if text(at(values, "pgpool.networkPolicy.allowExternalEgress")) == "false":
+        yield "In step 1, set pgpool.networkPolicy.allowExternalEgress to true, or it blocks kube-flask's forwarders."

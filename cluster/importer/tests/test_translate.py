@@ -207,6 +207,8 @@ def test_the_steps_give_the_old_charts_values_under_its_key():
         ("persistentVolumeClaimRetentionPolicy: {enabled: true, whenDeleted: Delete}", "whenDeleted: Retain"),
         ("backup: {enabled: true}", "deletes the volume with its dumps"),
         ("service: {type: NodePort}", "ends the chart's external address"),
+        ("pgpool: {tls: {enabled: true}}", "first enable postgresql.tls"),
+        ("pgpool: {networkPolicy: {allowExternalEgress: false}}", "blocks kube-flask's forwarders"),
         ("namespaceOverride: other", "must be in other"),
     ],
 )
