@@ -135,7 +135,8 @@ def test_stop_leaves_the_application_on_the_source(migration: Migration) -> None
     known = len(migration.orders())
     migration.ha("move", "stop")
     assert migration.source_sql(LEFTOVERS) == migration.target_sql(LEFTOVERS, database="postgres") == ""
-    migration.wait_for(lambda _: migration.target_sql("SELECT to_regclass('orders') IS NULL") == "t")
+    is_empty = "SELECT to_regclass('orders') IS NULL"
+    eventually(lambda: migration.target_sql(is_empty), "t".__eq__, within=DEADLINES.healthy)
     migration.ha("move", "start", "--wait")
     orders = assert_served_by(migration, migration.source_sql, migration.target_sql)
     assert [one for one in orders[known:] if one["error"]] == []

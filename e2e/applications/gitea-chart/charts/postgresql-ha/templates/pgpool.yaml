@@ -19,6 +19,15 @@ spec:
     - {name: {{ .Values.service.portName }}, port: {{ .Values.service.ports.postgresql }}, targetPort: postgresql, protocol: TCP}
   selector: { {{ $selector }} }
 ---
+# The real chart has no such Service. It stands in for pgpool's health check, which stops the logins to an instance that
+# is down: it refuses them at once, while the pod's DNS name would lead to its former address, where each one hangs.
+apiVersion: v1
+kind: Service
+metadata: {name: {{ include "old.name" . }}-primary, namespace: {{ .Release.Namespace }}, labels: { {{ include "old.labels" . }} }}
+spec:
+  ports: [{name: postgresql, port: 5432, targetPort: postgresql, protocol: TCP}]
+  selector: {statefulset.kubernetes.io/pod-name: {{ include "old.name" . }}-postgresql-0}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: {{ $name }}, namespace: {{ .Release.Namespace }}, labels: { {{ $labels }} }}
@@ -33,7 +42,7 @@ spec:
           image: {{ $own.image.registry }}/{{ $own.image.repository }}:{{ $own.image.tag }}
           command: [bash, -ec, {{ .Files.Get "files/pgpool.sh" | toJson }}]
           env:
-            - {name: PGPOOL_BACKEND_NODES, value: "0:{{ include "old.primary" . }}:5432,"}
+            - {name: PGPOOL_BACKEND_NODES, value: "0:{{ include "old.name" . }}-primary:5432,"}
             - {name: PGPOOL_POSTGRES_USERNAME, value: {{ include "old.user" . }}}
             - {name: PGPOOL_POSTGRES_PASSWORD_FILE, value: /opt/bitnami/pgpool/secrets/pgpool-password}
           ports: [{name: postgresql, containerPort: 5432, protocol: TCP}]
