@@ -19,7 +19,7 @@ from synth.constructs.values import int_or_string
 from synth.settings import Settings
 from synth.settings.ports import PORT, RELAY_PORT
 
-__all__ = ["add_move_forwarder", "forwarder_selector"]
+__all__ = ["NAME", "add_move_forwarder", "forwarder_selector"]
 
 NAME = "move-forwarder"
 TARGET_PORT = "postgresql"

@@ -18,6 +18,7 @@ from synth.constructs import (
     backup_config,
     certificates,
     exporter,
+    move_forwarder,
     pgpool,
     postgres,
     restore_test,
@@ -25,7 +26,6 @@ from synth.constructs import (
     todo,
 )
 from synth.constructs.metadata import object_metadata
-from synth.constructs.move_forwarder import forwarder_selector
 from synth.constructs.values import int_or_string
 from synth.settings import Settings
 from synth.settings.monitoring import EXPORTER
@@ -56,15 +56,15 @@ def add_network_policies(chart: Construct, settings: Settings) -> None:
     _add(chart, settings, "jobs", _pods(settings, *JOBS), ())
     for name, rules in _ingress_rules(settings).items():
         if network.policies == "all":
-            _add(
-                chart,
-                settings,
-                name,
-                _pods(settings, *INSTANCES) if name in INSTANCES else _pods(settings, name),
-                rules,
-            )
+            _add(chart, settings, name, _component(settings, name), rules)
         else:
             _add(chart, settings, name, k8s.LabelSelector(match_labels=NO_POD), ())
+
+
+def _component(settings: Settings, name: str) -> k8s.LabelSelector:
+    if name == move_forwarder.NAME:
+        return move_forwarder.forwarder_selector(settings)
+    return _pods(settings, *INSTANCES) if name in INSTANCES else _pods(settings, name)
 
 
 def _ingress_rules(settings: Settings) -> dict[str, list[Rule]]:
@@ -86,8 +86,10 @@ def _ingress_rules(settings: Settings) -> dict[str, list[Rule]]:
         for name in network.copies
         for pods in (_pods(settings, *archivers), of_any_name)
     ]
-    forwarders = k8s.NetworkPolicyPeer(pod_selector=forwarder_selector(settings))
-    return {
+    forwarders = k8s.NetworkPolicyPeer(pod_selector=move_forwarder.forwarder_selector(settings))
+    # The forwarders pass every session on, so without a policy any pod could reach the poolers through them.
+    of_move: dict[str, list[Rule]] = {move_forwarder.NAME: [([PORT], clients)]}
+    return (of_move if settings.move.service_selector else {}) | {
         postgres.NAME: [
             ([PORT], [_platform_pods(settings, *agents, EXPORTER), *clients]),
             ([AGENT_PORT], [_platform_pods(settings, *agents, todo.NAME, restore_test.NAME), *monitoring]),

@@ -150,6 +150,8 @@ class Settings:
         validate_databases(self.all_databases, self.roles, self.postgres.packages, self.postgres.version)
         require_reachable(self.network, self.pgpool, self.monitoring)
         self.move.check(self.databases, self.logins, self.tls.mode)
+        owners = {name: one.owner or name for name, one in self.databases.items()}
+        self.move.check_owners(owners, [name for name, role in self.roles.items() if not role.login])
         restore = self.restore
         self.move.check_restore(
             is_restored=restore.is_requested or restore.run_jobs or restore.purpose == "copy"

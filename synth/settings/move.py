@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import field
 from typing import Annotated, Any
 
@@ -136,6 +136,12 @@ class Move:
                 f"includes {', '.join(staying)}, but the role cannot log in here until the move's switch; list only"
                 " databases that move, or only others",
             )
+
+    def check_owners(self, owners: Mapping[str, str], groups: Collection[str]) -> None:
+        """Raise SettingsError if `create_owner` has no login to create. `owners` is by database."""
+        for one in self.moving(owners) if self.create_owner else ():
+            why = f"is set, but the owner of {one} has login: false; make the application's role the owner"
+            require(owners[one] not in groups, "move.create_owner", why)
 
     def check_restore(self, *, is_restored: bool) -> None:
         """Raise SettingsError if restored data could take over the Service of the applications."""

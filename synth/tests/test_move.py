@@ -47,6 +47,7 @@ def test_databases_can_be_chosen_and_renamed() -> None:
         ([*VALID, "move.from=host=/tmp user=postgres"], "invalid host"),
         ([*VALID, "move.databases.blog=blog"], "is not listed in `databases`"),
         ([*VALID, "databases.blog=", "move.databases.blog=a", "move.databases.shop=a"], "twice"),
+        ([*VALID, "move.create_owner=true", "roles.shop.login=false"], "has login: false"),
         (["move.switch=true"], "move.from is missing"),
         ([*VALID, "move.secret_key=a/b"], "a key of a Secret"),
         ([*VALID, SELECTOR, "restore.run_jobs=true"], "a copy could get"),
@@ -132,3 +133,8 @@ def test_the_forwarder_joins_the_old_service_in_place_of_the_extra_service(tmp_p
         if {"podSelector": forwarder.owner["spec"]["selector"]} in rule["from"]
     ]
     assert admitted == [[{"port": RELAY_PORT, "protocol": "TCP"}]]
+    guard = made.one("NetworkPolicy", "kube-flask-move-forwarder")["spec"]
+    assert guard["podSelector"] == forwarder.owner["spec"]["selector"]
+    assert [rule["from"] for rule in guard["ingress"]] == [
+        [{"podSelector": {"matchLabels": {"kube-flask/client": "true"}}}]
+    ]
