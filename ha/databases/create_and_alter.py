@@ -91,6 +91,14 @@ FORGET = "DELETE FROM kube_flask.applied WHERE kind = %(kind)s AND name = %(name
 MOVED = """
 SELECT jsonb_object_keys(state -> 'databases') FROM kube_flask.move WHERE state ->> 'phase' IN ('switched', 'stopped')
 """
+UNFINISHED = """
+SELECT jsonb_object_keys(state -> 'databases') FROM kube_flask.move
+WHERE state ->> 'phase' NOT IN ('switched', 'stopped')
+"""
+ABANDONED = (
+    "database {}: `move` was removed before its switch, so this copy is incomplete and its roles cannot log in. Do not"
+    " give them LOGIN; restore `move` and the source, then switch or run `ha move stop`"
+)
 Session = psycopg2.extensions.connection
 
 
@@ -131,7 +139,7 @@ class Databases:
         self._lost: dict[Item, float] = {}
         self._changed: dict[str, tuple[str, float]] = {}
         self._failed: dict[Item, Failure] = {}
-        self._problems = Problems()
+        self._problems, self._abandoned = Problems(), Problems()
         self._dumped: set[str] = set()
         self.own_trouble = ""
         """The reason why the platform's own roles may lack a privilege or a password, or "" if there is none."""
@@ -144,7 +152,7 @@ class Databases:
         if self._leads is None:
             return ()
         of_secrets = *self._secrets.problems.lines, *self.copies.problems.lines
-        return (*filter(None, [self.own_trouble]), *of_secrets, *self._problems.lines)
+        return (*filter(None, [self.own_trouble]), *self._abandoned.lines, *of_secrets, *self._problems.lines)
 
     def passwords(self) -> dict[str, str]:
         """Return the known passwords of the declared roles."""
@@ -195,6 +203,7 @@ class Databases:
             self._home = self._home or self._session("repmgr")
             self._forget_dumped(self._home, wanted[1])
             self._reconcile(self._home, *wanted)
+            self._abandoned.now(_abandoned(self._home, declared))
         except psycopg2.Error as error:
             self.close()
             log.warning("checking databases and roles again in %g s: %s", CHECK_EVERY_S, _brief(error))
@@ -367,6 +376,17 @@ def _moving(session: Session, declared: Declared) -> set[str]:
             cursor.execute(MOVED)
             return set(declared.moving) - {name for (name,) in cursor.fetchall()}
     return set(declared.moving)
+
+
+def _abandoned(session: Session, declared: Declared) -> dict[str, str]:
+    """Return a message for each declared database of an unfinished move that the settings no longer have."""
+    if declared.moving:
+        return {}
+    with session.cursor() as cursor:
+        cursor.execute("SELECT WHERE to_regclass('kube_flask.move') IS NOT NULL")
+        if cursor.rowcount:
+            cursor.execute(UNFINISHED)
+        return {name: ABANDONED.format(name) for (name,) in cursor.fetchall() if name in declared.databases}
 
 
 def _run(session: Session, statement: Statement) -> None:

@@ -20,6 +20,8 @@ from ha.databases.declared import Database, Declared, DeclaredSource, Role
 from ha.databases.platform_roles import ensure_tables
 from ha.databases.role_secrets import RoleSecrets
 from ha.databases.scram import ITERATIONS, verifier_of
+from ha.loader.session import Session
+from ha.move import state as move_state
 from ha.net.kubernetes import KubernetesApi
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
@@ -240,3 +242,20 @@ def test_rows_from_a_dump_of_another_cluster_are_discarded(world: World) -> None
     finally:
         world.query("DROP DATABASE repmgr WITH (FORCE)")
         world.query("DROP ROLE monitor")
+
+
+def test_a_move_that_is_removed_before_its_switch_stays_closed_and_is_reported(world: World) -> None:
+    def warnings(phase: str, *moving: str) -> list[str]:
+        with closing(world.postgres.connect("repmgr")) as home:
+            move_state.load(Session(home))
+            move_state.save(Session(home), move_state.State("move", {"shop": "old"}, phase))
+        world.follow(replace(shop, moving=moving))
+        return [one.partition(":")[0] for one in world.databases.problems]
+
+    shop = Declared({"shop": Database("shop")}, {"shop": DECLARED.roles["shop"]}, {})
+    world.follow(shop)
+    world.query("ALTER ROLE shop NOLOGIN")
+    assert warnings("following", "shop") == []
+    assert warnings("following") == ["database shop"]
+    assert "not permitted to log in" in world.lets_in("shop", "s1", "shop")
+    assert warnings("switched") == []
