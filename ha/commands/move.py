@@ -8,9 +8,12 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from ha.base.names import named
 from ha.base.settings import Settings
 from ha.commands.status import collect, primary_among
+from ha.databases.declared import CONFIG_MAP, DeclaredSource
 from ha.net.http import RequestError, Response, call
+from ha.net.kubernetes import KubernetesApi
 
 __all__ = ["move", "report"]
 
@@ -40,7 +43,9 @@ def move(settings: Settings, action: str | None, *, wait: bool, disconnect: bool
     if isinstance(status, str):
         return _fail(status)
     print(json.dumps(status, indent=2) if as_json else "\n".join(map(_printable, report(status))))
-    has_failed = not _is_settled(status) or status["differences"] or "DIFFERED" in status["result"]
+    # A primary of an earlier release does not tell a difference from a comparison that did not finish.
+    has_differed = status.get("differed", status["result"] and not status.get("equal"))
+    has_failed = not _is_settled(status) or status["differences"] or has_differed
     # The databases here are then empty or outdated, so a script must not go on to remove the source.
     is_given_up = status.get("source_reopened") or (status["phase"] == "stopped" and action != "stop")
     return 1 if waits and (has_failed or is_given_up) else 0
@@ -103,7 +108,7 @@ def _wait(settings: Settings) -> Status | str:
     began = unblocked_at = shown_at = time.monotonic()
     shown = ""
     while True:
-        status, now = _status(settings), time.monotonic()
+        status, now = _with_declared_switch(settings, _status(settings)), time.monotonic()
         if isinstance(status, str):
             line = status
         elif _is_settled(status):
@@ -122,6 +127,14 @@ def _wait(settings: Settings) -> Status | str:
             print(f"{now - began:4.0f} s  {_printable(line)}", file=sys.stderr, flush=True)
             shown, shown_at = line, now
         time.sleep(POLL_S)
+
+
+def _with_declared_switch(settings: Settings, status: Status | str) -> Status | str:
+    """Add a `move.switch` that the primary has not read yet. A script would take exit code 0 for the switch."""
+    if isinstance(status, str) or not _awaits_operator(status):
+        return status
+    declared = DeclaredSource(KubernetesApi(), config_map=named(settings, CONFIG_MAP)).refresh()
+    return {**status, "switch_declared": declared.switches}
 
 
 def _status(settings: Settings) -> Status | str:

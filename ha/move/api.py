@@ -63,8 +63,8 @@ def start(instance: Instance) -> list[Route]:
     def route(_: Any) -> Answer:
         # A copy's clients must not reach the server that its source migrates from.
         found = mover.route() if instance.installation.may_run_jobs else {}
-        if found == {} and instance.installation.may_run_jobs and mover.is_switched:
-            found = {"switched": True}
+        if found == {} and instance.installation.may_run_jobs:
+            found = mover.outcome()
         return Answer(503, "this instance does not know the route") if found is None else Answer(200, found)
 
     def command(body: Any) -> Answer:

@@ -213,12 +213,14 @@ def _declared_role(
             f"the role {name} has the privileges of {group} here, and on the source only after SET ROLE."
             f" Run here as postgres: GRANT {group} TO {name} WITH INHERIT FALSE"
         )
-    if role.attributes:
-        attributes = " ".join(role.attributes)
-        yield Finding(
-            f"attributes are not copied. If needed, run here as postgres: ALTER ROLE {name} {attributes}",
-            False,
+    for attribute in role.attributes:
+        # Only the settings keep the agent from adopting what such a role creates (ha/databases/role_attributes.py).
+        remedy = (
+            f"set roles.{name}.{attribute.lower()}"
+            if attribute in ("CREATEDB", "CREATEROLE")
+            else f"run here as postgres: ALTER ROLE {name} {attribute}"
         )
+        yield Finding(f"the attribute {attribute} is not copied. If needed, {remedy}", False)
     if role.other_databases:
         others = ", ".join(role.other_databases)
         yield Finding(

@@ -67,6 +67,7 @@ def _start_over(move: Context, state: State) -> str:
     with Scope(STEP_S) as scope:
         if blockers := move.why_occupied(scope, state.databases):
             raise MoveError(blockers[0])
+    move.memory = Memory(move.memory.epoch, move.memory.lineage)
     # Keep the address, so that the pooler pods' clients stay on the source.
     move.save(State(state.name, state.databases, "checking", move.memory.lineage, state.address, state.roles))
     return "starting from the beginning"

@@ -55,16 +55,17 @@ class Mover:
             return None
         return states.route(state, memory.lineage, self._move.config["port"], hold=memory.holds)
 
-    @property
-    def is_switched(self) -> bool:
-        """Whether the source's clients belong here: these databases were switched, and the source was not reopened.
+    def outcome(self) -> dict[str, bool]:
+        """Return the route after a switch: `switched` if the source's clients belong here, or else `reopened`.
 
         The volumes may be those of an earlier attempt. So until the source has answered, only `move.switch` counts.
         """
         state, memory = self._move.state, self._move.memory
         if not state or state.phase != "switched" or state.databases != self._move.config["databases"]:
-            return False
-        return memory.switches if memory.is_source_closed is None else memory.is_source_closed
+            return {}
+        if memory.is_source_closed is None:
+            return {"switched": True} if memory.switches else {}
+        return {"switched" if memory.is_source_closed else "reopened": True}
 
     def status(self) -> dict[str, Any]:
         """Return the report that `ha move` prints."""
@@ -88,6 +89,7 @@ class Mover:
             "retry_in_s": max(0, round(memory.retry_at - time.monotonic())),
             "result": state.result if state else "",
             "equal": bool(state and state.is_equal),
+            "differed": bool(state and state.has_differed),
             "source_reopened": bool(state and state.phase == "switched" and memory.is_source_closed is False),
             "finished": bool(state and state.is_finished),
         }

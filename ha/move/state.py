@@ -13,7 +13,7 @@ from typing import Any, Literal
 
 from ha.move.scope import MoveError, Session, quoted
 
-__all__ = ["State", "is_restored", "load", "may_close_again", "next_step", "route", "save"]
+__all__ = ["State", "is_restored", "load", "may_close_again", "next_step", "parsed", "route", "save"]
 
 Phase = Literal["checking", "copying", "following", "switching", "switched", "stopping", "stopped"]
 Step = Literal["claim", "check", "follow", "discard", "reopen", "finish", "wait"]
@@ -48,6 +48,8 @@ class State:
     result: str = ""
     """The outcome of the comparison at the switch."""
     is_equal: bool = False
+    has_differed: bool = False
+    """Neither this nor `is_equal` is set if the comparison did not finish."""
     switched_at: float = 0.0
     timeline: str = ""
     """The source's timeline at the switch, or when it was last seen after that."""
@@ -106,8 +108,14 @@ def load(home: Session) -> State | None:
     """Return the state after writing it again, which shows that the standbys have it."""
     home.rows(TABLE)
     found = _commit(home, "UPDATE kube_flask.move SET state = state RETURNING state")
+    return parsed(found[0][0]) if found else None
+
+
+def parsed(stored: Mapping[str, Any]) -> State:
+    """Return a state that any release has stored. Earlier ones record a difference only in the message."""
     known = {one.name for one in fields(State)}
-    return State(**{key: value for key, value in found[0][0].items() if key in known}) if found else None
+    values = {"has_differed": "DIFFERED" in stored.get("result", ""), **stored}
+    return State(**{key: value for key, value in values.items() if key in known})
 
 
 def save(home: Session, state: State, *, opened: Sequence[str] = ()) -> None:

@@ -80,11 +80,11 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
     if state.databases != move.config["databases"] or not state.databases.keys() <= declared.databases.keys():
         return ["the databases in the settings have changed; run `ha move stop` to begin with the new ones"]
     source, state = move.locate(scope, state)
-    if blockers := move.why_occupied(scope, state.databases):
+    owners = {name: declared.databases[name].owner for name in state.databases}
+    if blockers := move.why_occupied(scope, state.databases) or _why_foreign(move, scope, owners):
         return blockers
     _apply_locales(move, scope, state, declared)
     replica, logins = Replica(scope, source, move.target, state, move.announce), move.logins(state)
-    owners = {name: declared.databases[name].owner for name in state.databases}
     seen = facts.collect(scope, source, move.target, state.databases, owners, logins, move.settings.volume)
     missing = sorted(set(owners.values()) - seen.roles.keys()) if move.config.get("create_owner") else []
     is_waived = move.config.get("allow_unlimited_slot", False)
@@ -98,6 +98,15 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
     replica.start(scope, owners)
     memory.replica = replica
     return []
+
+
+def _why_foreign(move: Context, scope: Scope, owners: dict[str, str]) -> list[str]:
+    """Each new copy drops its databases, so a role with CREATEDB can take a name before the agent has noticed."""
+    return [
+        f"the database {name} belongs to {found} here, instead of {owners[name]}; see `ha status`"
+        for name, found in move.target.owners(scope, owners).items()
+        if found != owners[name]
+    ]
 
 
 def _create_owners(scope: Scope, source: Source, logins: dict[str, tuple[str, str]]) -> list[str]:
@@ -199,7 +208,8 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
         move.target.drop_roles(scope, state.name, state.databases)
         result, is_equal = _verdict(memory), memory.differing_tables == []
         log.log(logging.INFO if is_equal else logging.ERROR, "move: %s", result)
-        state = move.save(replace(state, is_loaded=False, result=result, is_equal=is_equal))
+        state = replace(state, result=result, is_equal=is_equal, has_differed=bool(memory.differing_tables))
+        state = move.save(replace(state, is_loaded=False))
         memory.final_comparison = None
     if state.lineage not in ("", memory.lineage):
         return []

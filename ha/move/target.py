@@ -104,6 +104,11 @@ class Target:
         """Return those of the databases that exist."""
         return self.admin(scope).column(CONNECTABLE, (list(databases),))
 
+    def owners(self, scope: Scope, databases: Iterable[str]) -> dict[str, str]:
+        """Return the owner of each of the databases that exist."""
+        query = "SELECT datname, pg_get_userbyid(datdba) FROM pg_database WHERE datname = ANY (%s)"
+        return dict(self.admin(scope).rows(query, (list(databases),)))
+
     def open_roles(self, scope: Scope, roles: Collection[str]) -> list[str]:
         """Return those of the roles that can log in."""
         query = "SELECT rolname FROM pg_roles WHERE rolcanlogin AND rolname = ANY (%s)"

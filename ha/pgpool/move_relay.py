@@ -52,6 +52,7 @@ class Destination:
 
     - databases: the name on that server of each database that has another name here.
     - takes_forwarded: whether this server is known to have the data that the source's own clients expect.
+    - closes_forwarded: whether those clients are back on the source, so that their open sessions must not write here.
     """
 
     address: str = ""
@@ -59,6 +60,7 @@ class Destination:
     databases: Mapping[str, str] = field(default_factory=dict)
     requires_tls: bool = False
     takes_forwarded: bool = False
+    closes_forwarded: bool = False
 
 
 class Refused(Exception):
@@ -171,13 +173,14 @@ class Relay:
 
     def __init__(self) -> None:
         self._to = Destination()
-        self._sessions: dict[asyncio.StreamWriter, tuple[str, int]] = {}
+        self._sessions: dict[asyncio.StreamWriter, tuple[tuple[str, int], bool]] = {}
+        """Each session's server, and whether it came through a forwarder."""
 
     def lead_to(self, to: Destination) -> None:
         """Set the destination. Close the sessions with any other server, which no longer has the newest data."""
         self._to = to
-        for writer, server in self._sessions.items():
-            if to.address and server != (to.address, to.port):
+        for writer, (server, is_forwarded) in self._sessions.items():
+            if (to.address and server != (to.address, to.port)) or (is_forwarded and to.closes_forwarded):
                 writer.transport.abort()
 
     async def serve(self, client: Stream, header: bytes, cleanup: ExitStack) -> None:
@@ -195,7 +198,7 @@ class Relay:
             return server, to
 
         server, to = await retried(connect)
-        self._sessions[server[1]] = to.address, to.port
+        self._sessions[server[1]] = (to.address, to.port), is_forwarded
         cleanup.callback(self._sessions.pop, server[1])
         if is_forwarded:
             client[1].write(FORWARDED)

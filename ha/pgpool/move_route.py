@@ -52,7 +52,10 @@ def destination(
     if route is None or hold:
         return Destination()
     if "databases" not in route:
-        return Destination("127.0.0.1", pgpool_port, takes_forwarded=bool(route.get("switched")))
+        is_switched, is_reopened = bool(route.get("switched")), bool(route.get("reopened"))
+        return Destination(
+            "127.0.0.1", pgpool_port, takes_forwarded=is_switched, closes_forwarded=is_reopened
+        )
     others = {ours: theirs for ours, theirs in route["databases"].items() if ours != theirs}
     return Destination(
         route["address"], int(route["port"]), others, sslmode == "require", takes_forwarded=True

@@ -6,6 +6,7 @@ import pytest
 
 from ha.base.settings import Secrets
 from ha.commands import move as command
+from ha.databases.declared import TODO
 from ha.move.context import Context
 from ha.move.mover import Mover
 
@@ -18,7 +19,8 @@ def run(settings, monkeypatch, capsys):
     initial = Mover(Context(moving, None)).status()
     monkeypatch.setattr(command, "POLL_S", 0)
 
-    def run(*statuses):
+    def run(*statuses, switches=False):
+        monkeypatch.setattr(command.DeclaredSource, "refresh", lambda _: replace(TODO, switches=switches))
         answers = iter([one if isinstance(one, str) else initial | one for one in statuses])
         monkeypatch.setattr(command, "_status", lambda _: next(answers))
         code = command.move(moving, None, wait=True, disconnect=False, as_json=False)
@@ -33,6 +35,11 @@ def test_waiting_outlasts_a_failover_and_ends_with_the_next_command(run):
     assert "copying rows" in err
 
 
+def test_waiting_lasts_until_a_switch_that_the_primary_has_not_read_yet(run):
+    code, out, _ = run(READY, {"phase": "switched", "finished": True}, switches=True)
+    assert (code, out.split()[1]) == (0, "switched:")
+
+
 def test_waiting_ends_when_the_move_stays_blocked_and_names_are_escaped(run, monkeypatch):
     monkeypatch.setattr(command, "BLOCKED_S", -1)
     code, out, _ = run({"blockers": ["a\x1b[2J\nnext has no key"]})
@@ -44,7 +51,7 @@ def test_waiting_ends_when_the_move_stays_blocked_and_names_are_escaped(run, mon
     "status",
     [
         {"phase": "following", "differences": ["the rows differ"]},
-        {"phase": "switched", "finished": True, "result": "these tables DIFFERED"},
+        {"phase": "switched", "finished": True, "differed": True},
         {"phase": "switched", "finished": True, "source_reopened": True},
         {"phase": "stopped", "finished": True},
     ],

@@ -74,7 +74,9 @@ class Server:
         flags = [f"--port={self.port}", f"--unix_socket_directories={self.folder}", "--fsync=off"]
         with (self.folder / "log").open("a") as log:
             command = [self.programs / "postgres", "-D", self.folder / "data", *flags]
-            self.process = subprocess.Popen(command, user=USER, stderr=log, cwd="/")
+            # With TLS, a subscription looks for a client certificate in the home folder.
+            variables = {**os.environ, "HOME": str(self.folder)}
+            self.process = subprocess.Popen(command, user=USER, stderr=log, cwd="/", env=variables)
         until(lambda: not refusal(lambda: self.sql("SELECT 1", "postgres")))
 
     def stop(self) -> None:

@@ -10,7 +10,7 @@ from ha.move.checks import DatabaseFacts, RoleFacts, ServerFacts, findings
 from ha.move.compare import differs_while_written
 from ha.move.initial_copy import loadable
 from ha.move.scope import MoveError, Program, Scope
-from ha.move.state import State, may_close_again, next_step, route
+from ha.move.state import State, may_close_again, next_step, parsed, route
 
 DATABASES = {"shop": "old"}
 STATE = State("kube_flask_move_1", DATABASES, lineage="a", address="192.0.2.1", roles=["shop"])
@@ -85,6 +85,7 @@ def test_only_a_recent_failover_of_the_source_closes_it_again(timeline, now, clo
         ({"roles": {"shop": RoleFacts(groups=["rds_iam"])}}, "roles.shop.in", False),
         ({"roles": {"shop": RoleFacts(other_databases=["blog"])}}, "out of these databases", False),
         ({"roles": {"shop": RoleFacts(attributes=["BYPASSRLS"])}}, "ALTER ROLE shop BYPASSRLS", False),
+        ({"roles": {"shop": RoleFacts(attributes=["CREATEROLE"])}}, "set roles.shop.createrole", False),
         ({"roles": {"shop": RoleFacts(inherits_only_here=["report"])}}, "WITH INHERIT FALSE", True),
         ({"roles": {}}, "move.create_owner", True),
         ({"other_databases": ["blog"]}, "blog does not move", False),
@@ -203,3 +204,11 @@ def test_a_service_is_looked_up_before_a_public_name(host, asked, monkeypatch):
 )
 def test_a_definition_may_differ_only_as_it_did_directly_after_the_load(loaded, target, lines):
     assert schema_dump.differences({"view v": ["a"]}, target, loaded) == lines
+
+
+@pytest.mark.parametrize(
+    ("result", "has_differed"), [("these tables DIFFERED at the switch", True), ("it did not finish", False)]
+)
+def test_a_difference_that_an_earlier_release_has_stored_is_kept(result, has_differed):
+    stored = {"name": "kube_flask_move_1", "databases": {}, "result": result, "of_a_later_release": 1}
+    assert parsed(stored).has_differed == has_differed

@@ -13,6 +13,7 @@ import pytest
 from ha.databases.declared import Database
 from ha.move import source_fence
 from ha.move.scope import MoveError
+from ha.move.switch import Switch
 from ha.move.tests.servers import ADMIN_PASSWORD, refusal, rows, server, until
 
 pytestmark = pytest.mark.full
@@ -246,7 +247,11 @@ def test_a_difference_is_found_under_a_writer_and_blocks_the_switch(ready, damag
 def test_a_difference_at_the_switch_is_reported(ready):
     ready.target.sql("UPDATE ledger SET note = 'wrong'")
     status = ready.switch()
-    assert (status["equal"], "shop: public.ledger" in status["result"]) == (False, True)
+    assert (status["equal"], status["differed"], "shop: public.ledger" in status["result"]) == (
+        False,
+        True,
+        True,
+    )
 
 
 @pytest.mark.parametrize(
@@ -387,13 +392,13 @@ def test_a_standby_that_missed_the_switch_is_closed_when_it_becomes_the_source(r
 
 def test_a_source_that_the_operator_reopens_stays_open_and_can_move_again(ready):
     ready.switch()
-    assert ready.mover.is_switched
+    assert ready.mover.outcome() == {"switched": True}
     ready.source.sql("ALTER ROLE shop LOGIN; ALTER DATABASE shop RESET ALL", "postgres")
     status = ready.tick()
     assert "BOTH sides" in status["blockers"][0]
     assert ready.source.is_open
     assert status["source_reopened"]
-    assert not ready.mover.is_switched, "the source's Service would lead to both sides"
+    assert ready.mover.outcome() == {"reopened": True}, "the source's Service would lead to both sides"
     with pytest.raises(MoveError, match="not empty here"):
         ready.mover.command("start")
     ready.target.sql("DROP TABLE ledger")
@@ -412,3 +417,31 @@ def test_a_restored_backup_does_not_touch_the_source(ready):
     ready.epoch, ready.lineage = 2, "restored"
     assert "from a backup" in ready.tick()["blockers"][0]
     assert (ready.source.sql(LEFTOVERS), ready.mover.route()) == (before, {})
+
+
+def test_a_second_move_does_not_report_the_comparison_of_the_first(ready, monkeypatch):
+    def fail(_):
+        raise OSError("planned")
+
+    assert ready.switch()["equal"]
+    ready.source.sql("ALTER ROLE shop LOGIN; ALTER DATABASE shop RESET ALL", "postgres")
+    ready.target.sql("DROP DATABASE shop WITH (FORCE)", "postgres")
+    ready.tick()
+    ready.mover.command("start")
+    ready.until_ready()
+    monkeypatch.setattr(Switch, "differing_tables", fail)
+    status = ready.switch()
+    assert (status["equal"], status["result"]) == (
+        False,
+        "the comparison at the switch did not finish: planned",
+    )
+
+
+def test_nothing_is_copied_into_a_database_that_another_role_has_created(move):
+    move.source.sql(LEDGER)
+    move.target.sql("CREATE ROLE other CREATEDB", "postgres")
+    move.target.sql("CREATE DATABASE shop OWNER other", "postgres")
+    move.target.sql("CREATE EXTENSION pg_trgm")
+    assert "belongs to other here" in move.blockers()
+    move.target.sql("ALTER DATABASE shop OWNER TO shop")
+    move.until_ready()

@@ -14,7 +14,7 @@ from dataclasses import replace
 import psycopg2
 import pytest
 
-from ha.move.tests.servers import PASSWORDS, refusal, rows, until
+from ha.move.tests.servers import PASSWORDS, USER, refusal, rows, until
 from ha.move.tests.test_move_with_servers import LEDGER, at_step, ids
 from ha.pgpool.move_relay import Destination
 from ha.pgpool.move_route import RelayProcess, destination
@@ -53,7 +53,7 @@ def old_service(move, relay, monkeypatch):
     (process, relay_port), port, update = relay, free_port(), move.poolers.update
 
     def follow(addresses):
-        route = {"switched": True} if move.mover.is_switched else move.mover.route()
+        route = move.mover.route() or move.mover.outcome()
         process.lead_to(
             destination(route, move.target.port, "prefer", hold=bool(route and route.get("hold")))
         )
@@ -180,3 +180,56 @@ def test_the_relay_renames_cancels_and_keeps_plain_text_from_a_source_that_needs
     process.lead_to(replace(source, requires_tls=True))
     until(lambda: is_open(port))
     assert "connect with TLS" in refusal(lambda: log_in(port))
+
+
+def test_reopening_the_source_closes_only_the_sessions_that_came_through_its_service(
+    move, relay, old_service
+):
+    process, port = relay
+    move.until_ready()
+    move.switch()
+    until(lambda: is_open(old_service))
+    with log_in(old_service) as forwarded, log_in(port) as direct:
+        # A new primary that has not reached the source yet reports neither a switch nor a reopening.
+        process.lead_to(destination({}, move.target.port, "prefer", hold=False))
+        time.sleep(0.3)
+        assert ids_in(forwarded) == [(1,)]
+        move.source.sql("ALTER ROLE shop LOGIN; ALTER DATABASE shop RESET ALL", "postgres")
+        assert move.tick()["source_reopened"]
+        move.poolers.update([])
+        time.sleep(0.3)
+        assert refusal(lambda: ids_in(forwarded))
+        assert ids_in(direct) == [(1,)]
+
+
+def ids_in(session):
+    return rows(session, "SELECT id FROM ledger")
+
+
+def offer_tls(side):
+    """Give a server a self-signed certificate for 127.0.0.1, and return its file."""
+    key, certificate = (side.folder / "data" / name for name in ("server.key", "server.crt"))
+    subject = "-subj", "/CN=127.0.0.1", "-newkey", "rsa:2048", "-nodes"
+    command = "openssl", "req", "-x509", *subject, "-keyout", key, "-out", certificate
+    subprocess.run(command, user=USER, check=True, capture_output=True, cwd="/")
+    side.sql("ALTER SYSTEM SET ssl = on", "postgres")
+    side.sql("SELECT pg_reload_conf()", "postgres")
+    until(lambda: side.sql("SHOW ssl", "postgres") == [("on",)])
+    return certificate
+
+
+def test_tls_ends_at_the_server_that_has_the_data(move, old_service):
+    def assert_verified(certificate):
+        strict = {"sslmode": "verify-full", "sslrootcert": certificate, "channel_binding": "require"}
+        with log_in(old_service, **strict) as session:
+            assert ids_in(session) == [(1,)]
+
+    theirs, ours = offer_tls(move.source), offer_tls(move.target)
+    move.config["sslmode"] = "require"
+    move.until_ready()
+    move.poolers.update([])
+    until(lambda: is_open(old_service))
+    assert_verified(theirs)
+    assert move.switch()["equal"]
+    assert_verified(ours)
+    assert "certificate verify failed" in refusal(lambda: assert_verified(theirs))

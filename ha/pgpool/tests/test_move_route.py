@@ -73,6 +73,7 @@ def test_a_hold_expires(poll, monkeypatch):
         (ROUTE, False, Destination("192.0.2.1", 5432, {"shop": "old"}, True, takes_forwarded=True)),
         ({}, False, Destination("127.0.0.1", 7, takes_forwarded=False)),
         ({"switched": True}, False, Destination("127.0.0.1", 7, takes_forwarded=True)),
+        ({"reopened": True}, False, Destination("127.0.0.1", 7, closes_forwarded=True)),
     ],
 )
 def test_the_sources_clients_reach_pgpool_only_after_the_switch(route, hold, expected):
