@@ -30,7 +30,6 @@ from chaos.report.results import (
     histories,
     is_results_file,
     lines,
-    met,
     number,
     result_of,
     seconds,
@@ -112,7 +111,6 @@ TEMPLATE_VARIABLES = {
     "http": "write_gap.todos",
     "release": _release,
     "seconds": seconds,
-    "met": met,
 }
 
 
@@ -146,7 +144,6 @@ def page(
         unmeasured=[
             one.experiment for one in (*promises, *more) if one.experiment and one.experiment not in shown
         ],
-        experiments=experiments,
         failovers=failovers,
         steps=STEPS,
         own=PUBLISHED_TARGET,

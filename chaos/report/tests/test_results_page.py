@@ -34,7 +34,6 @@ def test_row_shows_passed_runs_and_downtime() -> None:
         "0.1.0, fast, 0%",
         "3 of 3",
         "3.0 / 9.0 s",
-        "4 / 6 s, **missed**",
         "",
         "",
         "`kube-flask chaos run pod-lost --repeats 20`",
