@@ -34,7 +34,7 @@ timing: fast
 ```
 
 Later sources override earlier ones: the defaults below, a preset (`preset: gke`), the files in their order, and flags
-such as `--set postgres.nodes=5`. pgpool's backends, the quorum, PodDisruptionBudgets and connection limits are derived.
+such as `--set postgres.nodes=5`.
 [Limits](limits.md#size-of-the-settings) gives the largest input, and the alternatives to unsupported features.
 """
 TEST_ONLY = ("failpoints", "timing.allow_unsafe")

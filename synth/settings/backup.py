@@ -115,7 +115,7 @@ def _recovery_target(value: Any) -> Any:
 
 @group
 class Backup:
-    """Backups and WAL archiving, for point-in-time recovery to any time in the last `keep_d` days.
+    """Backups and WAL archiving, for point-in-time recovery.
 
     Changing an interval or `keep_d` restarts no pod; changing `lose_at_most_s` or the repository does.
     """
@@ -135,9 +135,8 @@ class Backup:
     region: Annotated[str, name("a region", optional=True)] = ""
     """The S3 region. If empty, it is taken from an AWS endpoint, and is `us-east-1` for other endpoints."""
     credentials: Annotated[str, name("a Secret", optional=True)] = ""
-    """Name of the Secret with the repository's access keys. If empty, the pods' workload identity is used.
-    `azure` requires a Secret. Its key `ca.crt` may hold a private CA of the server.
-    """
+    """Name of the Secret with the repository's access keys. If empty, the pods' workload identity is used. See
+    docs/how-to/backups.md."""
     identity: dict[LabelName, Annotation] = field(default_factory=dict)
     """Annotations of the ServiceAccount `postgres` for workload identity (IRSA). A change restarts the instances."""
     size: Memory = "20Gi"
@@ -149,9 +148,9 @@ class Backup:
     every_h: Annotated[int, IntRange(1, 168, "hours")] = 24
     """Interval between backups. All but the full backups contain only what has changed."""
     full_every_d: Annotated[int, IntRange(1, 90, "days")] = 7
-    """Interval between full backups. A restore reads the last full backup and what followed it."""
+    """Interval between full backups."""
     keep_d: Annotated[int, IntRange(1, 3650, "days")] = 14
-    """Retention: how far back point-in-time recovery is possible. Each backup expires what is older."""
+    """Retention: how far back point-in-time recovery is possible."""
     lose_at_most_s: Annotated[int, IntRange(10, 3600, "seconds")] = 60
     """The RPO if all instances and their volumes are lost at once: how long a commit may remain unarchived."""
     test_every_d: Annotated[int, IntRange(0, 90, "days")] = 7
@@ -165,9 +164,8 @@ class Backup:
         ),
         AfterValidator(_absolute),
     ] = ""
-    """The repository's folder in the bucket. If empty, it is the setting `cluster`, with `name` as its prefix.
-    Changing it starts an empty repository, and leaves the existing backups where they are.
-    """
+    """The repository's folder in the bucket. If empty, it is the setting `cluster`, with `name` as its prefix. Changing
+    it starts an empty repository."""
     service: Annotated[str, Text(SERVICE, "backup or NAME-backup", optional=True)] = ""
     """With `namespace`: the Service of that deployment's backup volume, if its `name` differs from this one's."""
 
@@ -235,10 +233,9 @@ class Restore:
     ] = "latest"
     """The recovery target. A time needs its zone."""
     purpose: Literal["auto", "copy", "replacement"] = "auto"
-    """Whether restored or cloned data is a `copy` beside its source, or the `replacement` of a source that is gone.
-    A copy takes no part in `site`, and ignores `roles.NAME.namespaces`. In doubt, `auto` behaves like a copy and warns.
-    The instances remember the choice, so remove `replacement` once they run.
-    """
+    """Whether restored or cloned data is a `copy` beside its source, or the `replacement` of a source that is gone. In
+    doubt, `auto` behaves like a copy and warns. The instances remember the choice, so remove `replacement` once they
+    run."""
     run_jobs: bool = False
     """Whether a copy runs its subscriptions, `pg_cron` jobs and `move`. They reach the same systems as its source's."""
 

@@ -107,11 +107,9 @@ class Database:
     locale: Locale = ""
     """The database's locale, fixed when it is created. If empty, en_US.UTF-8 is used."""
     private_schemas: tuple[SchemaName, ...] = ()
-    """Schemas that `roles.NAME.access` leaves out, with everything in them."""
+    """Schemas that `roles.NAME.access` leaves out."""
     private_tables: tuple[TableName, ...] = ()
-    """Tables, views and sequences that `roles.NAME.access` leaves out, such as `public.salaries`.
-    Their partitions, parents and views are left out too.
-    """
+    """Tables, views and sequences that `roles.NAME.access` leaves out, such as `public.salaries`."""
 
     def __post_init__(self) -> None:
         language, _, country = self.locale.partition(".")[0].partition("_")
@@ -125,7 +123,7 @@ class PasswordSource:
     """An existing Secret with a role's password. kube-flask follows its changes and never writes it."""
 
     secret: SecretName = ""
-    """A Secret in the same namespace. If it is deleted, the role keeps its password. If empty, one is generated."""
+    """A Secret in the same namespace with the role's password. If empty, a password is generated."""
     key: SecretKey = "password"
     """The key that has the password."""
 
@@ -149,30 +147,25 @@ class Role:
     connections: Annotated[int, IntRange(0, 10000)] = 0
     """The role's connection limit on each instance; 0 means no limit."""
     replication: Flag = False
-    """Whether the role may use logical replication (change data capture), connecting directly to the instances."""
+    """Whether the role may use logical replication (change data capture)."""
     twin_of: Annotated[str, Text(NAME, f"a role's {NAME_RULES}", optional=True)] = ""
-    """Makes this role a second login for the named role, with its privileges and databases.
-    `kube-flask rotate --role` alternates between the two to rotate passwords.
-    """
+    """Makes this role a second login for the named role, for `kube-flask rotate --role`."""
     namespaces: tuple[Annotated[str, label("a namespace")], ...] = ()
-    """Existing namespaces that get a copy of the role's Secret, with the CA certificate as `ca.crt`.
-    The copy follows password changes and rotations. All roles together may name 100 namespaces.
-    """
+    """Existing namespaces that get an up-to-date copy of the role's Secret. All roles together may name 100
+    namespaces."""
     access: dict[DatabaseName, Literal["read", "write", "none"]] = field(default_factory=dict)
     """`read` or `write` on the present and future tables and sequences of a database, such as `{shop: read}`.
     `none` revokes it, and the right to connect.
     """
     password_from: PasswordSource = field(default_factory=PasswordSource)
     secret_name: SecretName = ""
-    """A second name for the role's Secret, here and in `namespaces`. Another Secret of that name is left alone
-    until it is deleted.
-    """
+    """A second name for the role's Secret, here and in `namespaces`."""
     secret_keys: dict[SecretKey, SecretKey] = field(default_factory=dict)
     """Extra keys of the role's Secret, each with the key that it repeats, such as `{username: user}`."""
     login: Flag = True
     """If false, this is a group role for `in`, without a password or Secret. Its members get its databases."""
     createdb: Flag = False
-    """Whether the role may create databases. The agent closes each to `PUBLIC`."""
+    """Whether the role may create databases."""
     createrole: Flag = False
     """Whether the role may create roles, and manage those. See docs/how-to/roles.md before you declare one later."""
 

@@ -33,16 +33,13 @@ class Tags:
 
     SHORTHAND: ClassVar[tuple[str, ...]] = ("todo", "postgres", "pgpool")
     todo: Tag = RELEASE
-    """Tag of the demo application's image. `images.tag: X` sets all three tags.
-    To pin a digest, write `TAG@sha256:...` for each image separately. Give each build of your own a new tag: with
-    `IfNotPresent`, a node does not pull a tag that it already has.
-    """
+    """Tag of the demo application's image. `images.tag: X` sets all three tags. To pin a digest, write `TAG@sha256:...`
+    for each image separately. Give each build a new tag, or nodes keep the old image."""
     postgres: Tag = RELEASE
-    """Tag of the PostgreSQL image, optionally with a digest (`TAG@sha256:...`). With a `postgres.version` N other than
-    the default, the release's tag becomes `RELEASE-pgN`.
-    """
+    """Tag of the PostgreSQL image. With a `postgres.version` N other than the default, the release's tag becomes
+    `RELEASE-pgN`."""
     pgpool: Tag = RELEASE
-    """Tag of the pooler image (pgpool and PgBouncer), optionally with a digest (`TAG@sha256:...`)."""
+    """Tag of the pooler image (pgpool and PgBouncer)."""
 
     def __post_init__(self) -> None:
         image_by_digest: dict[str, str] = {}
@@ -71,9 +68,7 @@ class Images:
     """The three container images: `REGISTRY/todo:TAG`, `REGISTRY/postgres:TAG` and `REGISTRY/pgpool:TAG`."""
 
     registry: Annotated[str, Text(REGISTRY, "host[:port]/path in lower case, without a tag")] = "kube-flask"
-    """The registry and path to pull from. The default is not a real registry: the images must be on the nodes.
-    The command of a release's wheel then uses that release's published images.
-    """
+    """The registry and path to pull from. The default is not a real registry: the images must be on the nodes."""
     tag: Tags = field(default_factory=Tags)
     pull_policy: Literal["IfNotPresent", "Always", "Never"] = "IfNotPresent"
     """The `imagePullPolicy` of all containers. With `IfNotPresent`, a pod can restart while the registry is down.
@@ -81,7 +76,7 @@ class Images:
     Hub.
     """
     pull_secret: Annotated[str, name("a Secret", optional=True)] = ""
-    """Name of a Secret of type dockerconfigjson for a private registry. If empty, no pull secret is used."""
+    """Name of a Secret of type dockerconfigjson for a private registry."""
     platform: Literal["", "linux/amd64", "linux/arm64"] = ""
     """The architecture of the Kubernetes nodes, for which `kube-flask images` builds.
     If empty, images for a registry are built for linux/amd64, and images for kind for this machine.

@@ -75,9 +75,8 @@ class Settings:
     namespace: Annotated[str, label("a namespace")] = "kube-flask"
     """The namespace of all objects."""
     cluster_scoped: Flag = True
-    """If false, the Namespace and the admission policies are omitted, for users without cluster-wide permissions.
-    The namespace must then exist, and nothing blocks its deletion; see docs/how-to/delivery.md.
-    """
+    """If false, the Namespace and the admission policies are omitted, for users without cluster-wide permissions. The
+    namespace must then exist; see docs/how-to/delivery.md."""
     cluster: Annotated[str, label("the database cluster")] = "kube-flask"
     """Name of the database cluster in repmgr and the agents."""
     secret: Annotated[str, object_name("a Secret")] = "kube-flask"

@@ -39,14 +39,11 @@ class Network:
     """NetworkPolicies for incoming connections. They take effect only if the cluster's network plugin enforces them."""
 
     policies: Literal["none", "jobs", "all"] = "jobs"
-    """Which pods are isolated. `jobs`: only the Job pods, which accept no connections.
-    `all`: every pod; only kube-flask's own pods and the sources below may connect. `none`: no policies are generated,
-    and existing ones stay in the cluster.
-    """
+    """Which pods are isolated. `jobs`: only the Job pods, which accept no connections. `all`: every pod; only
+    kube-flask's own pods and the sources below may connect. `none`: no policies are generated."""
     clients: tuple[Source, ...] = ()
-    """Namespaces and CIDR ranges that may connect to the database, such as `[shop, 10.8.0.0/16]`.
-    Pods in kube-flask's own namespace may connect if they have the label `kube-flask/client: "true"`.
-    """
+    """Namespaces and CIDR ranges that may connect to the database, such as `[shop, 10.8.0.0/16]`. See
+    docs/how-to/network-policies.md."""
     monitoring: tuple[Source, ...] = ()
     """Namespaces and CIDR ranges that may scrape the metrics."""
     browsers: tuple[Source, ...] = ()

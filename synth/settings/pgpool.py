@@ -63,15 +63,11 @@ class Pgpool:
     If not set, it is lowered to what fits into `resources.memory_limit`.
     """
     pooled_sessions: Annotated[int, IntRange(1, 1000)] = 20
-    """Server connections that PgBouncer opens to the primary, per role, database and pooler pod.
-    That many transactions run at once, and the others wait. Each pool gets fewer while all pools together would exceed
-    PgBouncer's share of `max_connections`, which is not raised for them.
-    """
+    """Server connections that PgBouncer opens to the primary, per role, database and pooler pod. `max_connections` is
+    not raised for them; see docs/how-to/pooling.md."""
     pooled_reset: bool = True
     """Whether PgBouncer resets the session after each transaction. If false, short transactions take about half the CPU
-    time, but a client inherits the `SET` values, `SET ROLE`, temporary tables and advisory locks that another client of
-    the same role and database has left.
-    """
+    time, but session state leaks between clients; see docs/how-to/pooling.md."""
     min_ready_s: Annotated[int, IntRange(0, 600, "seconds")] = 35
     """How long a rollout keeps an old pooler pod after its replacement is ready, so that no DNS cache holds only
     old addresses. Where DNS answers are cached, keep it above the TTL of the cluster's DNS (30 s).
@@ -92,13 +88,10 @@ class Pgpool:
     ] = ""
     """That Service's `loadBalancerClass`. Empty means the cluster's default; on EKS, write `service.k8s.aws/nlb`."""
     external_traffic: Literal["Cluster", "Local"] = "Local"
-    """That Service's `externalTrafficPolicy`. With Local, only nodes with a ready pooler pod accept connections, and
-    the pods see the clients' addresses.
-    """
+    """That Service's `externalTrafficPolicy`. With Local, the pods see the clients' addresses."""
     node_local: Flag = False
     """If true, clients use the pooler pod on their own node, so that no other node's failure hangs their connections.
-    Set `replicas` to the number of nodes; its default becomes `postgres.nodes`. Needs Kubernetes 1.34.
-    """
+    `replicas` then defaults to `postgres.nodes`. See docs/how-to/node-failure.md."""
     client_grace_s: Annotated[int, IntRange(1, 3600, "seconds")] = 30
     """With `node_local`, how long a terminating pooler pod keeps its sessions before it starts to drain them.
     Use your applications' longest `terminationGracePeriodSeconds`.

@@ -43,14 +43,13 @@ def _rule_lines(value: Any) -> Any:
 
 @group
 class Storage:
-    """The data volume of each PostgreSQL instance. A StatefulSet's volume template is immutable."""
+    """The data volume of each PostgreSQL instance."""
 
     class_name: Annotated[str, name("a StorageClass", optional=True)] = ""
-    """The StorageClass of the volumes. If empty, the cluster's default StorageClass is used."""
+    """The StorageClass of the volumes. If empty, the cluster's default is used."""
     size: Memory = "10Gi"
-    """Size of each volume, at least 3Gi. Allow for WAL and twice the data, because a standby is re-cloned next to
-    its old data. To enlarge the volumes of a running cluster, use `kube-flask grow`.
-    """
+    """Size of each volume, at least 3Gi. Allow for WAL and twice the data, because a standby is recloned next to its
+    old data. Enlarge existing volumes with `kube-flask grow`."""
 
     def __post_init__(self) -> None:
         enough = memory_bytes(self.size) >= memory_bytes(MIN_STORAGE)
@@ -70,14 +69,11 @@ class Postgres:
     """
 
     nodes: Number = 3
-    """Number of voting instances: 1, 3 or 5. Three tolerate the failure of one instance, five of two.
-    One is for development: it has no failover, one pooler pod and small requests.
-    It can be changed on a running cluster, except to 1.
-    """
+    """Number of voting instances. Three tolerate the failure of one instance, five of two. One has no failover, and is
+    for development. See docs/how-to/scaling.md."""
     readers: Annotated[int | None, IntRange(0, 4)] = None
-    """Number of read replicas: standbys that do not vote and that serve `pgpool-ro`.
-    To remove them, set 0 instead of deleting the line, because `kubectl apply` does not delete omitted objects.
-    """
+    """Number of read replicas: standbys that do not vote and that serve `pgpool-ro`. To remove them, set 0 instead of
+    deleting the line."""
     shared_buffers_mb: Annotated[int, IntRange(16, 1 << 20, "MB")] = 512
     """PostgreSQL's `shared_buffers`. If not set, it is raised to a quarter of `resources.memory`."""
     resources: Resources = Resources(cpu="500m", memory="1Gi", memory_limit="3Gi")
@@ -86,43 +82,34 @@ class Postgres:
     and then a shutdown checkpoint on a slow disk.
     """
     parameters: dict[str, ParameterValue] = field(default_factory=dict)
-    """PostgreSQL parameters, such as `work_mem: 16MB`. A change takes effect within seconds; a parameter that needs
-    a restart causes a rolling restart. They override the derived values. The poolers shrink to fit a lower
-    `max_connections`.
-    """
+    """PostgreSQL parameters, such as `work_mem: 16MB`. One that needs a restart causes a rolling restart; see
+    docs/reference/postgresql.md."""
     packages: tuple[Annotated[str, Text(PACKAGE, "the name of a Debian package")], ...] = ()
     """Debian packages with extensions, such as `postgresql-N-pgvector` for version N, to build into the PostgreSQL
-    image. Each is installed for every major version in the image.
-    """
+    image."""
     pods: Pods = field(default_factory=Pods)
     derive_parameters: Literal["auto", "always", "never"] = "auto"
-    """Whether memory, WAL, worker and autovacuum parameters follow `resources` and `storage.size`.
-    With `auto`, a database created by release 0.12 or earlier keeps its values until those sizes change.
-    """
+    """Whether memory, WAL, worker and autovacuum parameters follow `resources` and `storage.size`. For `auto`, see
+    docs/reference/postgresql.md."""
     derive_shared_buffers: Flag = False
     """Whether `shared_buffers` is derived too, with `shared_buffers_mb` as its minimum.
     If not set, it is true when you set `resources.memory` but not `shared_buffers_mb`.
     """
     pg_hba: Annotated[tuple[Annotated[str, Strict()], ...], BeforeValidator(_rule_lines)] = ()
-    """Rules for `pg_hba.conf` as a list or a text block: `[host all postgres all reject]`. They apply within seconds.
-    PostgreSQL sees a pooler's address instead of its client's; see docs/reference/postgresql.md.
-    """
+    """Rules for `pg_hba.conf` as a list or a text block: `[host all postgres all reject]`. PostgreSQL sees a pooler's
+    address instead of its client's; see docs/reference/postgresql.md."""
     query_memory_mb: Annotated[int | None, IntRange(0, 1 << 24, "MB")] = None
-    """The private memory that one backend may allocate; a query that needs more fails. If not set, it is derived from
-    `resources.memory_limit`; see docs/reference/interventions.md. 0 turns off all limits on queries' memory.
-    """
+    """The private memory that one backend may allocate; 0 means no limit. If not set, it is derived; see
+    docs/reference/interventions.md."""
     version: Number = versions.DEFAULT
-    """The major version of PostgreSQL; docs/reference/postgresql.md lists them. On a running cluster, a higher version
-    only rolls out the image for it. The data keeps its version until you run `ha upgrade`.
-    """
+    """The major version of PostgreSQL; docs/reference/postgresql.md lists them. Existing data keeps its version until
+    you run `ha upgrade`."""
     lock_tables_for_standbys: Flag = False
-    """Whether a standby's agent takes read locks on the primary for long queries, so that VACUUM cannot cancel them.
-    `LOCK ... NOWAIT` on these tables then fails. Prefer the parameter `vacuum_truncate: off` if your version has it.
-    """
+    """Whether a standby's long queries hold read locks on the primary, so that VACUUM cannot cancel them; see
+    docs/reference/interventions.md."""
     synchronous_subscriptions: Flag = True
-    """Whether the agent changes a subscription's `synchronous_commit` from PostgreSQL's default `off` to `on`. If
-    false, subscriptions apply small transactions faster, but a failover can lose rows that they have received.
-    """
+    """Whether subscriptions commit synchronously. If false, they are faster, but a failover can lose their rows; see
+    docs/reference/interventions.md."""
 
     def __post_init__(self) -> None:
         require(

@@ -38,7 +38,7 @@ MIN_MONITOR_INTERVAL_S = 5
 class Timing:
     """How fast repmgr, PostgreSQL and pgpool detect a failed instance. `timing: fast` selects a profile.
 
-    The agents detect most failures earlier, with timeouts of their own.
+    The agents detect most failures earlier.
     """
 
     SHORTHAND: ClassVar[tuple[str, ...]] = ("profile",)
@@ -59,9 +59,7 @@ class Timing:
     election_rerun_s: Annotated[int, IntRange(1, 60, "seconds")] = 3
     """Delay before repmgrd repeats an election that had no winner."""
     primary_visibility_consensus: Flag = False
-    """repmgr's option of this name: a standby that saw the primary recently cancels the election.
-    kube-flask's own election checks the primary again in any case.
-    """
+    """repmgr's option of this name: a standby that saw the primary recently cancels the election."""
     wal_sender_timeout_s: Annotated[int, IntRange(1, 120, "seconds")] = PROFILES["safe"][
         "wal_sender_timeout_s"
     ]

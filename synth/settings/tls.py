@@ -34,10 +34,8 @@ class Tls:
     """TLS between kube-flask's components, and for clients."""
 
     mode: Literal["disable", "prefer", "require"] = "prefer"
-    """`prefer`: traffic between components is encrypted, and clients may choose.
-    `require`: components also verify each other's certificate, and clients without TLS are rejected. `disable`: only
-    clients that request TLS get it. A running cluster must pass through `prefer` on its way to or from `require`.
-    """
+    """`prefer` encrypts traffic between components. `require` also verifies their certificates, and rejects clients
+    without TLS. Read docs/how-to/tls.md before you change it."""
     secret: Annotated[str, name("a Secret of type kubernetes.io/tls", optional=True)] = ""
     """Name of a Secret with your own certificate, or one from cert-manager.
     If empty, kube-flask issues and renews a certificate with its own CA.

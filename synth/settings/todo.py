@@ -26,15 +26,12 @@ class Todo:
     """The demo application."""
 
     enabled: Flag = True
-    """If false, the demo application and its role and database are omitted.
-    Existing data stays; docs/how-to/operations.md shows how to remove a deployed application.
-    """
+    """If false, the demo application and its role and database are omitted. Existing data stays."""
     replicas: Annotated[int, IntRange(1, 50)] = 2
     """Number of application pods."""
     service_type: Literal["LoadBalancer", "NodePort", "ClusterIP"] = "ClusterIP"
-    """Type of the application's Service. With ClusterIP it is reachable from outside only through an Ingress.
-    The application has no authentication: any client that reaches it can write to its database.
-    """
+    """Type of the application's Service. The application has no authentication: any client that reaches it can write to
+    its database."""
     load_balancer_class: Annotated[
         str,
         Text(CLASS, "a load balancer class such as networking.gke.io/l4-regional-external", optional=True),
