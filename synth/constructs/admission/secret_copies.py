@@ -1,7 +1,12 @@
 """The admission policy that limits what the instances may write to a copy of a role's Secret.
 
 RBAC can limit that right only to the Secret's name. An application loads every key as an environment variable, so a key
-such as NODE_OPTIONS would run code in its pods.
+such as NODE_OPTIONS would run code in its pods. The policy limits each write to:
+
+- a mutable Secret of the type Opaque that is new, the instances' own copy, or a copy made by hand, with the
+  installation's label and no owner;
+- the generated keys, `ca.crt`, and keys that the Secret already has;
+- three annotations and the Role as owner, without any change to labels or finalizers.
 """
 
 from __future__ import annotations
