@@ -46,6 +46,7 @@ SHARED = {Resources: "resources", Pods: "pods"}
 OBVIOUS = (
     *("the name of", "a quantity", "an image tag", "a role's name"),
     *("a host name", "a lineage", "a load balancer class", "a URL"),
+    *("a locale", "a Secret's key", "a key of a Secret"),
 )
 """Descriptions of valid values that add nothing to a setting's description and default."""
 

@@ -105,7 +105,7 @@ class Database:
     extensions: tuple[Extension, ...] = ()
     """Extensions to create in the database. Those not bundled with PostgreSQL need `postgres.packages`."""
     locale: Locale = ""
-    """The database's locale, fixed when it is created. If empty, en_US.UTF-8 is used."""
+    """The database's locale, such as `C`, fixed when it is created. If empty, en_US.UTF-8 is used."""
     private_schemas: tuple[SchemaName, ...] = ()
     """Schemas that `roles.NAME.access` leaves out."""
     private_tables: tuple[TableName, ...] = ()
