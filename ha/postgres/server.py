@@ -39,6 +39,8 @@ log = logging.getLogger("ha.server")
 T = TypeVar("T")
 FAST_STOP_S = 45.0
 """The timeout of a fast shutdown, which waits for walsenders to send all WAL. The pod's grace period is longer."""
+WALSENDERS_S = 5.0
+"""For how long a fast shutdown repeats SIGTERM to the walsenders of consumers other than the instances."""
 STOPPING = "stopping.conf"
 """A file that overrides parameters during a fast shutdown; kube-flask.conf includes it from the run folder."""
 ORPHANS_S = 2.0
@@ -147,12 +149,29 @@ class Server(Child):
         """
         timeout = f"wal_sender_timeout = '{self._settings.timing.wal_sender_timeout_s}s'\n"
         put(self._settings.run / STOPPING, timeout)
+        foreign = []
         for title, pid in ((title_of(pid), pid) for pid, _, parent, _ in processes() if parent in self.pids):
             if is_foreign_walsender(title):
-                terminate(pid, Reason.SHUTDOWN, "its consumer would delay the shutdown")
+                if terminate(pid, Reason.SHUTDOWN, "its consumer would delay the shutdown"):
+                    foreign.append(pid)
             elif " walsender " in title:
                 # Signal the walsender directly, because a postmaster that is shutting down does not forward SIGHUP.
                 send(pid, signal.SIGHUP)
+        self._terminate_again(foreign)
+
+    def _terminate_again(self, walsenders: list[int]) -> None:
+        """Repeat SIGTERM until these walsenders have exited.
+
+        A terminated walsender first sends its error message, which blocks while a slow consumer's socket is full. Only
+        another SIGTERM makes it give that up (ProcessClientWriteInterrupt in postgres.c).
+        """
+        deadline = time.monotonic() + WALSENDERS_S
+        while walsenders and time.monotonic() < deadline:
+            self._beat()
+            time.sleep(POLL_S)
+            walsenders = [pid for pid in walsenders if is_foreign_walsender(title_of(pid))]
+            for pid in walsenders:
+                send(pid, signal.SIGTERM)
 
     def _await_orphans(self) -> None:
         """Wait for the last postmaster's backends, and kill those that hang: they must not run beside a new one."""

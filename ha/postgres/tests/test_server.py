@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import signal
+import subprocess
 from dataclasses import replace
 from pathlib import Path
+from subprocess import PIPE
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -281,6 +285,21 @@ def test_the_short_walsender_timeout_applies_only_during_a_fast_stop(settings: S
     assert f"wal_sender_timeout = '60s'\ninclude_if_exists = '{settings.run}/stopping.conf'\n" in text
     postgres.Server(settings, Volume(settings.volume), lambda: None)._hurry_walsenders()
     assert (settings.run / "stopping.conf").read_text() == "wal_sender_timeout = '3s'\n"
+
+
+def test_a_walsender_that_survives_one_sigterm_gets_another(settings: Settings) -> None:
+    render_config(settings)
+    blocked = "trap 'trap - TERM' TERM; echo; while :; do read -t 0.01; done"
+    title = "postgres: walsender report 10.0.0.1(1) streaming 0/1"
+    with subprocess.Popen([title, "-c", blocked], executable="bash", stdin=PIPE, stdout=PIPE) as walsender:
+        try:
+            walsender.stdout.readline()
+            server = postgres.Server(settings, Volume(settings.volume), lambda: None)
+            server._child = SimpleNamespace(pid=os.getpid(), poll=lambda: None, returncode=None)
+            server._hurry_walsenders()
+            assert walsender.poll() == -signal.SIGTERM
+        finally:
+            walsender.kill()
 
 
 def test_the_agent_does_not_log_in_during_a_fast_stop(settings: Settings) -> None:
