@@ -24,9 +24,9 @@ from ha.databases.platform_roles import ensure_roles
 from ha.failover.election_timing import is_settling
 from ha.failover.failed_promotions import FailedPromotions
 from ha.failover.failure_detector import Watcher
-from ha.failover.peers import wake_poolers
 from ha.failover.phases import Phases
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
+from ha.net.promotion_feed import PromotionFeed
 from ha.postgres import repmgr
 from ha.postgres.cloning.clone import initialise
 from ha.postgres.config.alter_system import AlterSystem, Values, read_table, standby_floor
@@ -112,6 +112,8 @@ class Actions:
         """Makes a standby site's promoted copy the initial data, and returns whether there was one."""
         self.is_barred: Callable[[], bool] = lambda: False
         """Returns whether another site has taken over, so that clients must stay out."""
+        self.promotions = PromotionFeed()
+        """Reports a promotion to the pooler agents."""
         self.announce: Callable[[], None] = lambda: None
         """Sends this instance's status to the other agents, if it has changed."""
         self.next_members = 0
@@ -369,7 +371,7 @@ class Actions:
         self._phases.stamp("led")
         self.announce()
         self.admission.publish(epoch)
-        wake_poolers(self._voter.started_with)
+        self.promotions.publish(epoch)
         log.info("decision lead %s on timeline %d", epoch, now.timeline)
 
     def _record_epoch(self, session: psycopg2.extensions.connection, epoch: Epoch) -> None:

@@ -20,18 +20,16 @@ from ha.base.timeouts import FRESH_S
 from ha.failover.status_feed import has_changed
 from ha.net.http import Poller, RequestError, call, link_request
 from ha.net.link import Link
-from ha.net.services import for_each_pool
 from ha.postgres.monitoring.status import Gone, NodeStatus, is_steady
 from ha.quorum.record import Lost, Memory
 from ha.quorum.sizes import largest_known, sizes_that_count
 from ha.quorum.vote_record import quorum_of
 
-__all__ = ["PERIOD_S", "Heard", "Peers", "wake_poolers"]
+__all__ = ["PERIOD_S", "Heard", "Peers"]
 
 log = logging.getLogger("ha.peers")
 PERIOD_S = 0.25
 TIMEOUT_S = 1.0
-WAKE_S = 0.5
 SILENT_LINK_S = 4.0
 """A link without a heartbeat for this long is replaced. Its peer counts as silent much sooner."""
 GONE_WORDS = ("refused", "reset", "Network is unreachable")
@@ -213,15 +211,3 @@ class Peers:
         except (RequestError, ValueError) as error:
             log.debug("%s does not respond to /%s: %s", member.name, path, error)
             return None
-
-
-def wake_poolers(settings: Settings) -> None:
-    """Notify all pooler pods of a new primary, each in a separate thread."""
-    for_each_pool(settings, lambda address: _wake_one(settings, address))
-
-
-def _wake_one(settings: Settings, address: str) -> None:
-    try:
-        call("POST", settings, address, "wake", WAKE_S)
-    except RequestError as error:
-        log.debug("could not notify %s: %s", address, error)

@@ -260,6 +260,7 @@ class Names:
     - changed: called when a lookup's outcome differs from the previous one.
     - is_expected: whether an instance should be tracked at present.
     - settings: how to reach the agents. Without it, no address is verified.
+    - promoted: called when an instance at a verified address has become primary.
     """
 
     def __init__(
@@ -272,8 +273,9 @@ class Names:
         *,
         settings: Settings | None = None,
         pods: PodAddresses = PODS,
+        promoted: Callable[[], None] = lambda: None,
     ) -> None:
-        self._checks = {m.name: IdentityCheck(settings, m) for m in members} if settings else {}
+        self._checks = {m.name: IdentityCheck(settings, m, promoted) for m in members} if settings else {}
         self._pods = pods
         self._former: dict[str, tuple[str, ...]] = {m.name: () for m in members}
         self._is_expected = is_expected

@@ -36,6 +36,7 @@ from ha.net.link import Link
 from ha.net.tls import Connection
 
 __all__ = [
+    "LINK",
     "PREFIX",
     "Answer",
     "ConnectionFailed",

@@ -1,8 +1,8 @@
 """Check which instance answers at an address, and notice at once when it stops answering there.
 
-The connection on which an instance has identified itself stays open. The kernel closes it when that instance's agent
-exits, and TCP keepalive closes it when the node is unreachable. So a working address costs no DNS query and no
-handshake.
+An instance identifies itself once, and the connection then becomes a link on which it reports its promotions. The
+kernel closes that link when the instance's agent exits, and TCP keepalive closes it when the node is unreachable. So a
+working address costs no request. An agent up to release 0.14 offers no link, and its check is repeated.
 """
 
 from __future__ import annotations
@@ -10,14 +10,18 @@ from __future__ import annotations
 import json
 import select
 import socket
+from collections.abc import Callable
+from contextlib import suppress
 from enum import Enum
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 
 from ha.base.credentials import bearer
 from ha.base.settings import Member, Settings
-from ha.net.http import Answer, Route
+from ha.net import promotion_feed
+from ha.net.http import LINK, Answer, Route
 from ha.net.http_limits import MAX_BODY
+from ha.net.link import Link, close_when_unreachable
 from ha.net.tls import Connection
 
 __all__ = ["IdentityCheck", "Reply", "identity_route"]
@@ -26,8 +30,9 @@ PATH = "/identity"
 CONNECT_S = 0.5
 """The timeout of the TCP handshake, which the kernel completes however slow the agent is."""
 ANSWER_S = 2.0
+UNREACHABLE_S = 1
 REPEAT_S = 4.0
-"""The interval between requests on an open connection. An agent closes a connection that is idle for 5 s."""
+"""The interval between requests to an agent that offers no link. It closes a connection that is idle for 5 s."""
 
 
 class Reply(Enum):
@@ -56,11 +61,8 @@ class _Tcp(HTTPConnection):
         self.sock = socket.create_connection((self.host, self.port), CONNECT_S)
         self.accepted = True
         self.sock.settimeout(self.timeout)
-        self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for option in (socket.TCP_NODELAY, socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT):
-            self.sock.setsockopt(socket.IPPROTO_TCP, option, 1)
-        # Keepalive sends no probe while a request is unacknowledged, so that case needs its own timeout.
-        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000)
+        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        close_when_unreachable(self.sock, UNREACHABLE_S)
 
 
 class _Monitored(Connection, _Tcp):
@@ -68,29 +70,40 @@ class _Monitored(Connection, _Tcp):
 
 
 class IdentityCheck:
-    """Checks addresses for one instance, and keeps the last successful connection open. Not thread-safe."""
+    """Checks addresses for one instance, and keeps the last successful connection open. Not thread-safe.
 
-    def __init__(self, settings: Settings, member: Member) -> None:
-        self._settings, self._member = settings, member
+    promoted: called during `wait` when that instance has become primary.
+    """
+
+    def __init__(
+        self, settings: Settings, member: Member, promoted: Callable[[], None] = lambda: None
+    ) -> None:
+        self._settings, self._member, self._promoted = settings, member, promoted
         self._open: _Monitored | None = None
+        self._link: Link | None = None
 
     def check(self, address: str) -> Reply:
         """Check whether the expected instance answers at this address."""
         kept = self._open
-        if kept and kept.host == address and kept.sock and self._reply(kept) is Reply.RIGHT:
+        if kept and kept.host == address and (self._link or (kept.sock and self._reply(kept) is Reply.RIGHT)):
             return Reply.RIGHT
         self.close()
         connection = _Monitored(self._settings, address, ANSWER_S)
         reply = self._reply(connection)
         if reply is Reply.RIGHT:
-            self._open = connection
+            self._open, self._link = connection, self._subscribe(connection)
         else:
             connection.close()
         return reply
 
     def wait(self) -> bool:
         """Wait until the next check is due and return True; return False as soon as no connection is open."""
-        if self._open and self._open.sock:
+        if self._link:
+            with suppress(OSError):
+                if self._link.receive(REPEAT_S):
+                    self._promoted()
+                return True
+        elif self._open and self._open.sock:
             poll = select.poll()
             poll.register(self._open.sock, select.POLLIN)
             if not poll.poll(REPEAT_S * 1000):
@@ -102,14 +115,29 @@ class IdentityCheck:
         """Close the open connection, if there is one."""
         if self._open:
             self._open.close()
-        self._open = None
+        if self._link:
+            self._link.close()
+        self._open = self._link = None
+
+    def _subscribe(self, connection: _Monitored) -> Link | None:
+        """Turn the connection into a link. The token is sent only now that the instance has identified itself."""
+        try:
+            if self._get_with_token(connection, promotion_feed.PATH, {"Prefer": LINK})[0] != HTTPStatus.OK:
+                return None
+        except (OSError, HTTPException):
+            connection.close()
+            return None
+        link, connection.sock = Link(connection.sock, UNREACHABLE_S), None
+        link.send(None)
+        return link
 
     def _reply(self, connection: _Monitored) -> Reply:
         try:
             status, body = self._get(connection, PATH, {})
             key, expected = "host", self._member.host
             if status == HTTPStatus.NOT_FOUND:
-                status, body = self._status(connection)
+                # Identify an agent of an earlier release by its /status. Another installation's refuses our token.
+                status, body = self._get_with_token(connection, "/status", {})
                 key, expected = "name", self._member.name
             if status != HTTPStatus.OK:
                 return Reply.OTHER if status == HTTPStatus.MISDIRECTED_REQUEST else Reply.NONE
@@ -119,11 +147,12 @@ class IdentityCheck:
         except (OSError, HTTPException, ValueError, KeyError, TypeError):
             return Reply.NONE
 
-    def _status(self, connection: _Monitored) -> tuple[int, bytes]:
-        """Identify an agent of an earlier release by its /status. Another installation's agent refuses our token."""
+    def _get_with_token(
+        self, connection: _Monitored, path: str, headers: dict[str, str]
+    ) -> tuple[int, bytes]:
         status, body = int(HTTPStatus.UNAUTHORIZED), b""
         for token in self._settings.secrets.known("read_token"):
-            status, body = self._get(connection, "/status", {"Authorization": bearer(token)})
+            status, body = self._get(connection, path, headers | {"Authorization": bearer(token)})
             if status != HTTPStatus.UNAUTHORIZED:
                 break
         return status, body

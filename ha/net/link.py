@@ -14,23 +14,31 @@ import time
 from contextlib import suppress
 from typing import Any
 
-__all__ = ["Link"]
+__all__ = ["Link", "close_when_unreachable"]
 
 MAX_BYTES = 1 << 20
 """The longest message."""
 CHUNK_BYTES = 1 << 16
 """More than a TLS record has, so that no decrypted byte stays in OpenSSL, where poll(2) would not see it."""
-UNACKNOWLEDGED_MS = 10_000
+UNREACHABLE_S = 10
 """The kernel closes a link whose other end has acknowledged nothing for this long, as on a node that has failed."""
+
+
+def close_when_unreachable(connection: socket.socket, after_s: int) -> None:
+    """Make the kernel close the connection if the other kernel acknowledges neither data nor keepalive probes."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
+        connection.setsockopt(socket.IPPROTO_TCP, option, max(1, after_s // 3))
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000 * after_s)
 
 
 class Link:
     """One end of a link. Any thread may send, and one thread receives and closes."""
 
-    def __init__(self, connection: socket.socket) -> None:
+    def __init__(self, connection: socket.socket, unreachable_s: int = UNREACHABLE_S) -> None:
         connection.setblocking(False)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
+        close_when_unreachable(connection, unreachable_s)
         self._connection, self._unparsed = connection, b""
         # OpenSSL allows one thread at a time on a connection. No thread waits for the network while it holds the lock.
         self._lock = threading.Lock()

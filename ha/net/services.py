@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from ha.base.names import all_poolers
 from ha.base.settings import Member, Settings
 from ha.net.hosts_file import TRY_S, addresses, lookup
 from ha.net.pod_addresses import PODS
 
-__all__ = ["for_each_pool", "missing_services", "pool_addresses", "running_pool_addresses"]
+__all__ = ["missing_services", "pool_addresses", "running_pool_addresses"]
 
 API_S = 1.0
 
@@ -23,21 +22,6 @@ def pool_addresses(settings: Settings) -> list[str]:
 def running_pool_addresses(settings: Settings) -> list[str]:
     """Leave out terminating pods if the API answers. On a dead node, a replaced pod stays terminating for ever."""
     return PODS.of_service(settings.pools.partition(".")[0], API_S) or pool_addresses(settings)
-
-
-def for_each_pool(settings: Settings, action: Callable[[str], None]) -> None:
-    """Start a thread that runs `action` for each pooler pod's address, as soon as the API or DNS gives it."""
-    started, lock = set[str](), threading.Lock()
-
-    def ask(source: Callable[[Settings], list[str]]) -> None:
-        found = set(source(settings))
-        with lock:
-            for address in found - started:
-                threading.Thread(target=action, args=(address,), name="pools", daemon=True).start()
-            started.update(found)
-
-    for source in (_resolved, _published):
-        threading.Thread(target=ask, args=(source,), name="pools", daemon=True).start()
 
 
 def _published(settings: Settings) -> list[str]:

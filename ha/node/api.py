@@ -24,6 +24,7 @@ from ha.decider.loop import Decider
 from ha.decider.requests import PrimaryLost, Reply, RestoreStep, SwitchoverRequest, TakeOver, Unlock, Upgrade
 from ha.decider.state import State
 from ha.failover.instance import Instance
+from ha.net import promotion_feed
 from ha.net.certificate_reload import expiry
 from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.net.identity import identity_route
@@ -69,6 +70,14 @@ def routes(instance: Instance, decider: Decider, blocks: Callable[[], Sequence[B
         Route("GET", "/readyz", api.ready),
         Route("GET", "/status", api.status, reads, instance.pace.hold, instance.feed.subscribed),
         identity_route(instance.settings),
+        Route(
+            "GET",
+            promotion_feed.PATH,
+            lambda _: Answer(200, {}),
+            reads,
+            None,
+            instance.actions.promotions.subscribed,
+        ),
         Route("GET", "/failovers", api.failovers, reads),
         Route("GET", "/decisions", api.decisions, reads),
         Route("GET", "/metrics", api.metrics, reads),

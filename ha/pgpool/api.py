@@ -58,7 +58,7 @@ def routes(pool: Pool, token: str | Callable[[str], bool], recycler: Recycler | 
         return Answer(200 if probe.ready else 503, f"SELECT 1 through pgpool: {probe.last}")
 
     def wake(_: Any) -> Answer:
-        """Start a round at once, because an instance was promoted."""
+        """Start a round at once, because an instance was promoted. Agents up to release 0.14 call this."""
         pool.wake()
         return Answer(202, "checking the instances")
 

@@ -39,7 +39,7 @@ class Pool:
             else None
         )
         self.woken = Wakeup()
-        self.observer = Observer(settings, self.woken.set)
+        self.observer = Observer(settings, self.woken.set, self.wake)
         self.facts = PoolFacts(None, ())
         self.agreed_at = time.monotonic()
         self.since: dict[str, float] = {}

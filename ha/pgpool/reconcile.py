@@ -361,7 +361,7 @@ def remember(since: Mapping[str, float], facts: PoolFacts, now: float) -> dict[s
 def pause_s(facts: PoolFacts, troubled_s: float) -> float:
     """Return the seconds until the next round. troubled_s: for how long `troubled` has been true.
 
-    The instances' agents wake this agent after a promotion. Fast polling covers the case that their request is lost.
+    The instances' agents wake this agent after a promotion. Fast polling covers the case that their message is lost.
     """
     if troubled(facts):
         return FAST_POLL_S if troubled_s < FAST_POLL_MAX_S else PERIOD_S

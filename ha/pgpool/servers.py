@@ -312,7 +312,9 @@ def record_view(memory: ViewHistory, view: View, now_at: Mapping[str, str], now:
 class Observer:
     """Collects everything that a round needs to know. Only one thread calls `facts`."""
 
-    def __init__(self, settings: Settings, changed: Callable[[], None]) -> None:
+    def __init__(
+        self, settings: Settings, changed: Callable[[], None], promoted: Callable[[], None] = lambda: None
+    ) -> None:
         self._settings = settings
         self._slots = settings.pgpool.num_init_children
         self._search_s = settings.pgpool.search_primary_timeout_s + SEARCH_EXTRA_S
@@ -324,6 +326,7 @@ class Observer:
             Hosts(settings.hosts_file),
             is_expected=lambda one: one in self._settings.instances,
             settings=settings,
+            promoted=promoted,
         )
         self._servers = Servers(settings, self._names)
         self._stuck = StuckSessions(settings.port)

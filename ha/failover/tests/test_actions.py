@@ -37,7 +37,9 @@ class Promoting:
         monkeypatch.setattr(actions, "read_table", lambda _: None)
         monkeypatch.setattr(actions, "ensure_slots", lambda *_: self._step("slots"))
         monkeypatch.setattr(actions, "write_epoch", lambda *_: self._step("the epoch's row"))
-        monkeypatch.setattr(actions, "wake_poolers", lambda _: self._step("notify the others"))
+        monkeypatch.setattr(
+            self.instance.actions.promotions, "publish", lambda _: self._step("notify the others")
+        )
 
     def _step(self, name: str) -> None:
         self.steps.append(f"{name}, epoch {self.instance.voter.leads}")

@@ -21,6 +21,7 @@ from ha.net.http import Answer, Route, serve
 from ha.net.identity import IdentityCheck, Reply, identity_route
 from ha.net.kubernetes import ApiError
 from ha.net.pod_addresses import PodAddresses
+from ha.net.promotion_feed import PromotionFeed
 
 OLD, NEW = "127.0.59.1", "127.0.59.2"
 ZERO = parse().members[0]
@@ -93,6 +94,35 @@ def test_an_agent_of_an_earlier_release_is_identified_by_its_status(
     status = Route("GET", "/status", lambda _: Answer(200, {"name": ZERO.name}), token)
     agents.start(OLD, replace(agents.settings, me=ZERO.name), [status])
     assert agents.reply(OLD) is expected
+
+
+def test_a_link_replaces_repeated_checks_and_reports_promotions(
+    agents: Agents, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ha.net.identity.REPEAT_S", 0.005)
+    feed, checks, promotions = PromotionFeed(), [], []
+    routes = [
+        Route("GET", "/identity", lambda body: checks.append(body) or Answer(200, {"host": ZERO.host})),
+        Route("GET", "/promotions", lambda _: Answer(200, {}), "t", None, feed.subscribed),
+    ]
+    kill = agents.start(OLD, replace(agents.settings, me=ZERO.name), routes)
+    with closing(IdentityCheck(agents.settings, ZERO, lambda: promotions.append(True))) as identity:
+        assert [(identity.check(OLD), identity.wait()) for _ in range(3)] == [(Reply.RIGHT, True)] * 3
+        assert (len(checks), promotions) == (1, [])
+        until(lambda: (feed.publish(7), identity.wait()) and promotions)
+        kill()
+        until(lambda: not identity.wait())
+        assert identity.check(OLD) is Reply.NONE
+
+
+def test_the_token_is_not_sent_to_another_pod(agents: Agents) -> None:
+    tokens = []
+    routes = [
+        Route("GET", "/identity", lambda _: Answer(200, {"host": "another"})),
+        Route("GET", "/promotions", lambda _: Answer(200, {}), tokens.append),
+    ]
+    agents.start(OLD, replace(agents.settings, me=ZERO.name), routes)
+    assert (agents.reply(OLD), tokens) == (Reply.OTHER, [])
 
 
 def test_a_frozen_agent_is_reported_as_slow(agents: Agents, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import queue
 import threading
 from collections.abc import Callable
 from typing import Any
@@ -13,7 +12,7 @@ from ha.base.tests.test_settings import parse
 from ha.net.hosts_file import GONE, LookupResult
 from ha.net.kubernetes import ApiError
 from ha.net.pod_addresses import PodAddresses
-from ha.net.services import for_each_pool, missing_services, pool_addresses, running_pool_addresses
+from ha.net.services import missing_services, pool_addresses, running_pool_addresses
 
 ENDPOINTS = {"subsets": [{"addresses": [{"ip": "10.0.0.2"}, {"ip": "10.0.0.3"}]}]}
 CACHED = ["10.0.0.1", "10.0.0.2"]
@@ -72,15 +71,6 @@ def test_the_pooler_pods_come_from_the_api_else_from_dns(use: Callable[[Get], No
     assert pool_addresses(parse()) == ["10.0.0.2", "10.0.0.3"]
     use(forbidden)
     assert pool_addresses(parse()) == CACHED
-
-
-def test_waking_the_pooler_pods_does_not_wait_for_the_api(use: Callable[[Get], None]) -> None:
-    release, woken = threading.Event(), queue.Queue[str]()
-    use(lambda path: ENDPOINTS if release.wait(60) else {})
-    for_each_pool(parse(), woken.put)
-    assert sorted(woken.get(timeout=20) for _ in CACHED) == CACHED
-    release.set()
-    assert woken.get(timeout=20) == "10.0.0.3"
 
 
 @pytest.mark.parametrize(
