@@ -1,5 +1,6 @@
 """Upgrades an earlier release while clients write. No write is lost, and write downtime meets a node drain's limit."""
 
+import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -15,9 +16,9 @@ from chaos.targets.target import TargetError
 from cluster import deploy, manifests
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
-from e2e.conftest import Recorded
+from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
-from e2e.support.platform import query, wait_healthy
+from e2e.support.platform import primary, query, wait_healthy, wait_new_primary
 from e2e.support.release import AS_IN_PRODUCTION, COMMIT, FIRST, FOURTH, SECOND, manifests_of, manifests_with
 from e2e.support.waiting import eventually
 
@@ -172,6 +173,53 @@ def test_the_release_is_upgraded(
     for pooler in platform.target.access.pooled():
         login = partial(query, platform.target, pooler, "upgraded", "SELECT 1")
         eventually(login, bool, within=DEADLINES.service)
+
+
+def stopping_at_last_pod(folder: Path, copy: Path) -> Path:
+    """Copy the manifests, and make their rollout replace only the instance with the highest ordinal."""
+    for file in shutil.copytree(folder, copy).glob("*.yaml"):
+        file.write_text(file.read_text().replace("partition: 0", "partition: 2"))
+    return copy
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("versions", [COMMIT], ids=["latest"], indirect=True)
+def test_old_and_new_agents_fail_over_together(
+    platform: Platform, versions: Versions, recorded: Recorded, measured: Measured, tmp_path: Path
+) -> None:
+    target, today = platform.target, manifests_with(platform.settings, *AS_IN_PRODUCTION)
+    images = (
+        "get",
+        "pods",
+        "postgres-0",
+        "postgres-1",
+        "postgres-2",
+        "-o=jsonpath={..spec.containers[0].image}",
+    )
+    with recorded(LIGHT_DRAIN) as live:
+        platform.apply(stopping_at_last_pod(today, tmp_path / "partly"))
+        primaries = []
+        # The new agent takes part in two elections as a standby, and then fails as the primary.
+        for step in ("pod-lost", "postmaster-killed", "switchover", "pod-lost"):
+            assert live.wait_healthy() == []
+            zero, one, two = platform.kubectl(*images).split()
+            assert zero == one != two
+            old = primary(target)
+            if step != "switchover":
+                fault = live.inject(step, old.name)
+                wait_new_primary(target, old)
+                live.heal(fault)
+            elif old.name != "postgres-2":
+                platform.kubectl(
+                    "exec", old.name, "--container=postgres", "--", "ha", "switchover", "postgres-2"
+                )
+            live.wait_steady()
+            primaries.append(primary(target).name)
+        measured("primaries", " ".join(primaries))
+        assert live.wait_healthy() == []
+        platform.apply(today)
+        live.wait_steady()
+    assert platform.runs(versions.today)
 
 
 @pytest.mark.full
