@@ -184,8 +184,9 @@ def test_a_lost_primary_costs_little_more_than_a_restart(
 def test_the_applications_work_again_soon_after_a_node_has_died(
     applications: Applications, target: KindTarget, role: str, measured: Measured, pytestconfig: pytest.Config
 ) -> None:
-    for run in range(pytestconfig.getoption("runs")):
-        primary, nodes = applications.settle(), applications.instances()
+    primary, slow = applications.settle(), []
+    for run in range(1, pytestconfig.getoption("runs") + 1):
+        nodes = applications.instances()
         if role == "primary" and nodes[primary] == applications.node:
             applications.other("exec", primary, "--container=postgres", "--", "ha", "switchover")
             primary = applications.settle()
@@ -201,10 +202,14 @@ def test_the_applications_work_again_soon_after_a_node_has_died(
             outcomes = applications.since(began)
         finally:
             fault.heal()
-        report(measured, f"run_{run + 1}", outcomes)
-        applications.settle()
-        for name, outcome in outcomes.items():
-            assert max(outcome.downtime_s, outcome.last_error_s) <= RECOVERY_S, name
+        report(measured, f"run_{run:02}", outcomes)
+        primary = applications.settle()
+        slow += [
+            (run, name, one)
+            for name, one in outcomes.items()
+            if max(one.downtime_s, one.last_error_s) > RECOVERY_S
+        ]
+    assert slow == []
 
 
 @pytest.mark.parametrize("workload", ["statefulset/postgres", "deployment/pgpool"])
