@@ -19,8 +19,7 @@ spec:
     - {name: {{ .Values.service.portName }}, port: {{ .Values.service.ports.postgresql }}, targetPort: postgresql, protocol: TCP}
   selector: { {{ $selector }} }
 ---
-# The real chart has no such Service. It stands in for pgpool's health check, which stops the logins to an instance that
-# is down: it refuses them at once, while the pod's DNS name would lead to its former address, where each one hangs.
+# The real chart has no such Service, and fails over instead. The pod's DNS name would lead to its former address for 30 s.
 apiVersion: v1
 kind: Service
 metadata: {name: {{ include "old.name" . }}-primary, namespace: {{ .Release.Namespace }}, labels: { {{ include "old.labels" . }} }}
