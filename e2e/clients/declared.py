@@ -55,8 +55,11 @@ class Declared:
         return "".join(self.typist.run([f"set -e\n{block}" for block in blocks]).values())
 
     def secret(self, role: str) -> dict[str, str]:
-        """Return the decoded Secret of a role. Raises Refused if it does not exist yet."""
-        data = self.kubectl.get("secret", f"db-{role.replace('_', '-')}")["data"]
+        """Return the decoded Secret of a role. Raises Refused if it does not exist yet.
+
+        With `password_from`, the Secret is empty until the agent has read that password.
+        """
+        data = self.kubectl.get("secret", f"db-{role.replace('_', '-')}").get("data", {})
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
     def environment(self, role: str, *, pooled: bool = False) -> dict[str, str]:
@@ -89,9 +92,8 @@ class Declared:
     def query(self, role: str, statement: str, database: str = "") -> list[tuple[Any, ...]]:
         """Run a statement through pgpool as `role`, by default in that role's database. Raises psycopg2.Error."""
         clients = self.target.access.clients
-        login: Login = replace(
-            clients.login(), user=role, password=self.secret(role)["password"], database=database or role
-        )
+        password = self.secret(role).get("password", "")
+        login: Login = replace(clients.login(), user=role, password=password, database=database or role)
         with closing(
             psycopg2.connect(**parameters(clients.pgpool, login), connect_timeout=CONNECT_S)
         ) as session:
