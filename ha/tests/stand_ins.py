@@ -56,6 +56,13 @@ class Postgres(Server):
     def stop(self, *, immediate: bool = False) -> None:
         self.up = False
 
+    def kill(self) -> None:
+        """Signal nothing. The real method kills every `postgres` process that it can see."""
+        self.up = False
+
+    def kill_and_wait(self) -> None:
+        self.kill()
+
     def forget(self) -> int | None:
         code, self.exit_code = self.exit_code, None
         return code
