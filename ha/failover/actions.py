@@ -17,7 +17,6 @@ import psycopg2.extensions
 
 from ha.backup.restore_from_backup import Restoring
 from ha.base.poll_interval import Pace
-from ha.base.process import CommandFailed
 from ha.base.settings import MAX_VOTERS, Settings
 from ha.base.timeouts import REFUSE_VOTES_S
 from ha.databases.platform_roles import ensure_roles
@@ -307,7 +306,7 @@ class Actions:
                 # treat every older primary as outdated.
                 self.admission.publish(epoch, is_open=is_open)
                 repmgr.promote(self._settings, self._server, self._is_promoted, self.beat)
-            except (psycopg2.Error, CommandFailed, OSError) as error:
+            except (psycopg2.Error, RuntimeError, OSError) as error:
                 self._as_primary = False
                 if self._server.running:
                     self._failures.add(epoch, error)

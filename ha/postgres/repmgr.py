@@ -63,14 +63,14 @@ def promote(
     repmgr fails if this server does not know its password yet, or if repmgr.nodes has no row for this instance. Then
     `pg_ctl promote` is used, and `register` updates the metadata later. Raises CommandFailed.
     """
-    failed: list[CommandFailed] = []
+    failed: list[Exception] = []
 
     def command() -> None:
         try:
             # repmgr first logs in to every instance to look for a primary, which the election has made unnecessary.
             # libpq rejects this invalid default before it connects. Only the login in promote.conf overrides it.
             _repmgr(settings, "standby", "promote", config="promote.conf", PGTARGETSESSIONATTRS="none")
-        except CommandFailed as error:
+        except (CommandFailed, OSError) as error:
             failed.append(error)
 
     promoting = threading.Thread(target=command, name="promote", daemon=True)

@@ -91,6 +91,7 @@ def test_a_harmless_failure_does_not_stop_a_promotion(promoting, step, error):
     ("step", "error"),
     [
         ("promote", CommandFailed(["pg_promote"], None, "PostgreSQL takes no writes yet")),
+        ("promote", RuntimeError("can't start new thread")),
         ("slots", psycopg2.OperationalError("all replication slots are in use")),
     ],
 )

@@ -34,9 +34,12 @@ def run(settings: Settings, standby: Standby, monkeypatch: pytest.MonkeyPatch) -
     promote(settings, standby, lambda: standby.primary, lambda: None)  # type: ignore[arg-type]
 
 
-def test_pg_ctl_promotes_if_repmgr_fails(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("error", [REFUSED, BlockingIOError("fork has failed")])
+def test_pg_ctl_promotes_if_repmgr_fails(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch, error: Exception
+) -> None:
     def refuse(*_: str, **__: str) -> str:
-        raise REFUSED
+        raise error
 
     monkeypatch.setattr(repmgr, "_repmgr", refuse)
     standby = Standby()
