@@ -107,7 +107,11 @@ class Server(Child):
         for name, value in {"ident_file": self._settings.run / "pg_ident.conf", **self.overrides()}.items():
             command += ["-c", f"{name}={value}"]
         child = self._spawn([*command, *command_line(self._settings)], below=BELOW_AGENT)
-        on_exit(child, self.exited)
+        try:
+            on_exit(child, self.exited)
+        except RuntimeError as error:
+            # After an error here, the agent would take its own primary for one that was promoted manually.
+            log.warning("only the next tick will notice an exit of postgres: %s", error)
         log.info("postgres started, pid %d", child.pid)
 
     def stop(self, *, immediate: bool = False) -> None:

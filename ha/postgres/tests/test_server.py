@@ -319,3 +319,23 @@ def test_the_agent_does_not_log_in_during_a_fast_stop(settings: Settings) -> Non
     server.stop()
     server.ask(talk, "SELECT 3", 1)
     assert (asked, errors) == (["SELECT 1", "SELECT 3"], ["the database system is shutting down"] * 2)
+
+
+def test_a_start_succeeds_without_a_thread_to_report_the_exit(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: Any) -> None:
+        raise RuntimeError("can't start new thread")
+
+    volume, spawned = Volume(settings.volume), []
+    volume.pgdata.mkdir()
+    render_config(settings)
+    server = postgres.Server(settings, volume, lambda: None)
+    monkeypatch.setattr(postgres, "orphans", list)
+    monkeypatch.setattr(volume, "clear_stale_pid", lambda: None)
+    monkeypatch.setattr(postgres, "on_exit", refuse)
+    monkeypatch.setattr(
+        server, "_spawn", lambda command, **_: spawned.append(command[0]) or SimpleNamespace(pid=7)
+    )
+    server.start()
+    assert spawned == ["postgres"]
