@@ -305,6 +305,9 @@ class MajorUpgrade:
         with instance.voter.locked():
             if instance.voter.leads != self._epoch:
                 raise UpgradeRefused("this instance is no longer primary")
+            # The checkpoint and the pause take time. A terminating primary that still runs can switch over.
+            if why := self._why_stop():
+                raise Abandoned(why)
             log.info("decision upgrade from PostgreSQL %d to %d", self._old, self._new)
             instance.upgrading_until = self._deadline = deadline
             self.holds_data = True

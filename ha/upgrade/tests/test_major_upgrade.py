@@ -45,6 +45,17 @@ def test_a_primary_without_upgraded_standbys_stops_at_the_time_limit(world):
     assert world.actions.done == ["stop at once: no standby was upgraded in time"]
 
 
+def test_a_primary_keeps_running_if_its_upgrade_is_cancelled_before_the_shutdown(world):
+    world.actions.run_as_primary()
+    upgrade = MajorUpgrade(world.instance)
+    upgrade.progress, upgrade._deadline = {"steps": []}, world.now + 60
+    upgrade._epoch = world.instance.voter.leads = FIVE
+    world.instance.cancelled = "the pod is terminating"
+    with pytest.raises(Abandoned, match="terminating"):
+        upgrade._replace_data(None, world.now + 300)
+    assert (world.actions.done, upgrade.holds_data, world.instance.is_upgrading) == ([], False, False)
+
+
 def test_upgraded_data_does_not_resume_the_old_epoch_after_a_crash(world):
     epoch, voter = Epoch(16), world.instance.voter
     world.remember(Record(epoch, epoch, leading=epoch, history=(*HISTORY, Term(epoch, 100, 3))))
