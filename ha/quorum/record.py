@@ -235,6 +235,8 @@ class Lost:
 Memory = Record | Lost
 UNREAD = Lost("the agent has not read the vote record yet")
 """What an agent reports while it waits for its volume. Other agents compare this text."""
+FORMER_UNREAD = Lost("the agent has not read it yet")
+"""The same from an agent of an early release."""
 
 
 def memory_to_json(record: Memory) -> dict[str, Any]:
@@ -245,7 +247,8 @@ def memory_to_json(record: Memory) -> dict[str, Any]:
 def memory_from_json(raw: Any) -> Memory:
     """Parse the output of `memory_to_json`. Raises ValueError for anything else."""
     if isinstance(raw, dict) and "lost" in raw:
-        return Lost(str(raw["lost"]), raw.get("blank") is True)
+        lost = Lost(str(raw["lost"]), raw.get("blank") is True)
+        return UNREAD if lost == FORMER_UNREAD else lost
     return Record.from_json(raw)
 
 

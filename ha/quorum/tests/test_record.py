@@ -5,7 +5,20 @@ from pathlib import Path
 
 import pytest
 
-from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Position, Quorum, Record, Store, Term
+from ha.quorum.record import (
+    GENESIS,
+    NEVER,
+    UNREAD,
+    Epoch,
+    Lost,
+    Memory,
+    Position,
+    Quorum,
+    Record,
+    Store,
+    Term,
+    memory_from_json,
+)
 
 
 @pytest.mark.parametrize(("members", "k", "needed"), [(3, 1, 2), (5, 2, 3), (5, 1, 4), (3, 0, 3), (5, 4, 3)])
@@ -155,3 +168,11 @@ def test_agents_of_the_first_release_read_it(path: Path) -> None:
 
 def _fail(_: int) -> None:
     raise OSError("no space")
+
+
+@pytest.mark.parametrize(
+    ("why", "expected"),
+    [(UNREAD.why, True), ("the agent has not read it yet", True), ("vote.json is missing", False)],
+)
+def test_an_unread_record_is_recognized_in_the_status_of_every_release(why: str, expected: bool) -> None:
+    assert (memory_from_json({"lost": why, "blank": False}) == UNREAD) is expected
