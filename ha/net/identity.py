@@ -86,6 +86,8 @@ class IdentityCheck:
         """Check whether the expected instance answers at this address."""
         kept = self._open
         if kept and kept.host == address and (self._link or (kept.sock and self._reply(kept) is Reply.RIGHT)):
+            # The link may have been refused only during a token rotation.
+            self._link = self._link or self._subscribe(kept)
             return Reply.RIGHT
         self.close()
         connection = _Monitored(self._settings, address, ANSWER_S)

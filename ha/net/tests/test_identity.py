@@ -115,6 +115,18 @@ def test_a_link_replaces_repeated_checks_and_reports_promotions(
         assert identity.check(OLD) is Reply.NONE
 
 
+def test_a_link_is_opened_once_the_token_is_accepted(agents: Agents, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ha.net.identity.REPEAT_S", 0.005)
+    feed, promotions, settings = PromotionFeed(), [], replace(agents.settings, me=ZERO.name)
+    route = Route("GET", "/promotions", lambda _: Answer(200, {}), "rotated", None, feed.subscribed)
+    agents.start(OLD, settings, [identity_route(settings), route])
+    with closing(IdentityCheck(settings, ZERO, lambda: promotions.append(True))) as identity:
+        assert (identity.check(OLD), identity.wait()) == (Reply.RIGHT, True)
+        settings.secrets.read_token = "rotated"
+        assert identity.check(OLD) is Reply.RIGHT
+        until(lambda: (feed.publish(7), identity.wait()) and promotions)
+
+
 def test_the_token_is_not_sent_to_another_pod(agents: Agents) -> None:
     tokens = []
     routes = [
