@@ -138,7 +138,9 @@ class _Handler(BaseHTTPRequestHandler):
         if answer.status == HTTPStatus.OK and route and route.subscribed and self.headers["Prefer"] == LINK:
             self._answer(answer, f"Preference-Applied: {LINK}\r\n")
             self.close_connection = True
-            serve_link(Link(self.connection), route, self.headers.get("Authorization", ""), self._routes)
+            # Another thread may still be sending, and must not write to a file that has reused the descriptor.
+            with closing(Link(self.connection)) as link:
+                serve_link(link, route, self.headers.get("Authorization", ""), self._routes)
         else:
             self._answer(answer)
 

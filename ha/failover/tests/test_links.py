@@ -152,6 +152,14 @@ def test_a_broken_link_ends_its_request_and_is_no_evidence_of_a_failure(linked):
     assert linked.heard.empty()
 
 
+def test_the_server_closes_a_link_under_the_lock_that_senders_hold(linked):
+    (link,), closed = linked.feed._links, threading.Event()
+    close = link.close
+    link.close = lambda: close() or closed.set()
+    linked.break_links()
+    assert closed.wait(LONG_S / 2)
+
+
 def test_a_silent_link_is_reported_and_replaced(linked, monkeypatch):
     for name, seconds in {"CALM_PERIOD_S": 0.0, "TIMEOUT_S": 0.01}.items():
         monkeypatch.setattr(peers_module, name, seconds)
