@@ -15,6 +15,9 @@ TICK_S = 0.25
 FRESH_S = 2.25
 """How long a peer's status stays valid. Heartbeats are a second apart, and under heavy load an agent needs most of
 another second to send one."""
+SILENT_LINK_S = 4.0
+"""A link without a heartbeat for this long is replaced, so no status arrives later than this. Its peer counts as silent
+much sooner."""
 ASSURED_S = 2.0
 """How long a standby refuses votes after its primary has reported progress."""
 ADVANCED_FOR_S = 1.5

@@ -134,7 +134,8 @@ def peers_without_record(now: Snapshot) -> frozenset[str]:
 def peers_for_rebuild(now: Snapshot) -> list[Peer]:
     """Return all instances that answer. Mark those that had no record before the others' statuses were taken."""
     # A cached status may have been taken seconds before it arrived.
-    names = peers_without_record(now) if now.held_s(peers_without_record) > 2 * timeouts.FRESH_S else ()
+    oldest_s = timeouts.SILENT_LINK_S + timeouts.FRESH_S
+    names = peers_without_record(now) if now.held_s(peers_without_record) > oldest_s else ()
     lost = {now.settings.member(name).ordinal for name in names}
     return [replace(peer, lost_earlier=peer.ordinal in lost) for peer in now.peers(now.everyone)]
 

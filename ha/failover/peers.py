@@ -16,7 +16,7 @@ from typing import Any
 
 from ha.base.poll_interval import CALM_PERIOD_S, Pace
 from ha.base.settings import MAX_VOTERS, Member, Settings
-from ha.base.timeouts import FRESH_S
+from ha.base.timeouts import FRESH_S, SILENT_LINK_S
 from ha.failover.status_feed import has_changed
 from ha.net.http import Poller, RequestError, call, link_request
 from ha.net.link import Link
@@ -30,8 +30,6 @@ __all__ = ["PERIOD_S", "Heard", "Peers"]
 log = logging.getLogger("ha.peers")
 PERIOD_S = 0.25
 TIMEOUT_S = 1.0
-SILENT_LINK_S = 4.0
-"""A link without a heartbeat for this long is replaced. Its peer counts as silent much sooner."""
 GONE_WORDS = ("refused", "reset", "Network is unreachable")
 """Errors that show that no agent listens. The last comes from a deleted pod's placeholder address in /etc/hosts."""
 Heard = Callable[[Member, "NodeStatus | Gone | None", float], None]
