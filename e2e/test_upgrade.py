@@ -18,7 +18,7 @@ from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
-from e2e.support.platform import primary, query, wait_healthy, wait_new_primary
+from e2e.support.platform import primary, query, switch_over, wait_healthy, wait_new_primary
 from e2e.support.release import AS_IN_PRODUCTION, COMMIT, FIRST, FOURTH, SECOND, manifests_of, manifests_with
 from e2e.support.waiting import eventually
 
@@ -27,6 +27,8 @@ ROLLOUT_S = 600
 DATA = "/var/lib/postgresql/pgdata"
 APPLY = "apply", "--server-side"
 """The apply command from the README."""
+ONE_UPDATED = "postgres has 3 replicas, 3 ready, 1 updated; 3 are wanted."
+"""The only problem of a healthy platform whose rollout stops after one instance."""
 LIGHT_DRAIN = load("drain").slowed(0.05)
 """A drain's clients and limits, at one operation per second each.
 
@@ -188,35 +190,23 @@ def test_old_and_new_agents_fail_over_together(
     platform: Platform, versions: Versions, recorded: Recorded, measured: Measured, tmp_path: Path
 ) -> None:
     target, today = platform.target, manifests_with(platform.settings, *AS_IN_PRODUCTION)
-    images = (
-        "get",
-        "pods",
-        "postgres-0",
-        "postgres-1",
-        "postgres-2",
-        "-o=jsonpath={..spec.containers[0].image}",
-    )
+    primaries = []
     with recorded(LIGHT_DRAIN) as live:
-        platform.apply(stopping_at_last_pod(today, tmp_path / "partly"))
-        primaries = []
+        platform.kubectl(*APPLY, f"--filename={stopping_at_last_pod(today, tmp_path / 'partly')}")
         # The new agent takes part in two elections as a standby, and then fails as the primary.
         for step in ("pod-lost", "postmaster-killed", "switchover", "pod-lost"):
-            assert live.wait_healthy() == []
-            zero, one, two = platform.kubectl(*images).split()
-            assert zero == one != two
+            eventually(target.troubles, [ONE_UPDATED].__eq__, within=DEADLINES.healthy)
             old = primary(target)
             if step != "switchover":
                 fault = live.inject(step, old.name)
                 wait_new_primary(target, old)
                 live.heal(fault)
             elif old.name != "postgres-2":
-                platform.kubectl(
-                    "exec", old.name, "--container=postgres", "--", "ha", "switchover", "postgres-2"
-                )
+                switch_over(target, platform.kubectl, "postgres-2")
             live.wait_steady()
             primaries.append(primary(target).name)
         measured("primaries", " ".join(primaries))
-        assert live.wait_healthy() == []
+        eventually(target.troubles, [ONE_UPDATED].__eq__, within=DEADLINES.healthy)
         platform.apply(today)
         live.wait_steady()
     assert platform.runs(versions.today)
