@@ -89,7 +89,7 @@ class Executor:
             threading.Thread(target=run, name=operation.value, daemon=True).start()
         except RuntimeError as error:
             # The container has reached its limit of processes.
-            self.operation = None
+            self.operation, self._error = None, (kind_of(action), str(error))
             self._record(kind_of(action), succeeded=False)
             if reply:
                 reply.set_result(Reply(False, str(error)))
