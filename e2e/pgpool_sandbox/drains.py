@@ -162,6 +162,7 @@ def check_what_follows_a_check_is_served(gate: SessionGate) -> None:
     in_transaction = [query("BEGIN"), query(";"), query("ROLLBACK")]
     firsts = [
         [query("SELECT 1 FROM pg_sleep(0.5)")],
+        [query("SELECT 1 FROM pg_sleep(0.5)"), b"", query("SET default_transaction_isolation TO DEFAULT")],
         in_transaction,
         [message(b"P", b"\0SELECT count(*) FROM locked\0\0\0") + SYNC],
     ]

@@ -126,6 +126,7 @@ typedef struct
 #define SEEN_EMPTY_QUERY	0x04
 #define SEEN_ONE			0x08	/* the row that SELECT 1 returns */
 #define SEEN_TRANSACTION	0x10
+#define SEEN_SETTING		0x20	/* SET or SHOW */
 
 static Flow up;
 static Flow down;
@@ -773,12 +774,18 @@ refuse:
  * - a statement that was only prepared, as by lib/pq before each execution
  *
  * The replies show these even if the client runs them as prepared statements.
+ *
+ * SET and SHOW do not use up a check. Drivers send them between the check and
+ * BEGIN, as psycopg2 does for a connection that has an isolation level.
  */
 static void
 note_reply(char kind, const char *body, int len)
 {
 	if (kind == '1')
 		relay.seen |= SEEN_PARSE;
+	else if (kind == 'C' && ((len == 4 && memcmp(body, "SET", 4) == 0) ||
+							 (len == 5 && memcmp(body, "SHOW", 5) == 0)))
+		relay.seen |= SEEN_SETTING;
 	else if (kind == 'C' || kind == 'E')
 		relay.seen |= SEEN_COMMAND;
 	else if (kind == 'I')
@@ -790,8 +797,9 @@ note_reply(char kind, const char *body, int len)
 		relay.seen |= SEEN_TRANSACTION;
 	else if (kind == 'Z')
 	{
-		relay.checked = (relay.seen & SEEN_EMPTY_QUERY) || relay.seen == SEEN_PARSE ||
-			(relay.seen & (SEEN_ONE | SEEN_TRANSACTION)) == SEEN_ONE;
+		if ((relay.seen & ~(SEEN_PARSE | SEEN_ONE)) != SEEN_SETTING)
+			relay.checked = (relay.seen & SEEN_EMPTY_QUERY) || relay.seen == SEEN_PARSE ||
+				(relay.seen & (SEEN_ONE | SEEN_TRANSACTION)) == SEEN_ONE;
 		relay.seen = 0;
 		relay.answered_at = monotonic_ms();
 	}
