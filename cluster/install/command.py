@@ -156,7 +156,7 @@ def how_to_connect(platform: Platform, installation: Installation) -> str:
         f"  role {one['user']}, database {one['dbname']}: envFrom: [{{secretRef: {{name: {name}}}}}]"
         for name, one in secrets.items()
     ] or ["  Declare a database first, such as `databases: {app: {}}`."]
-    kubectl = f"{_command('kubectl', installation)} -n {installation.namespace}"
+    kubectl = installation.kubectl_command
     if name := next(iter(secrets), ""):
         uri = f"$({kubectl} get secret {name} -o 'jsonpath={{.data.uri}}' | base64 -d)"
         lines.append(f'psql:   {kubectl} exec -it {installation.named("postgres-0")} -- psql "{uri}"')

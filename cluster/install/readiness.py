@@ -81,8 +81,8 @@ def _is_healthy_standby(shell: Shell, installation: Installation) -> bool:
     kubectl = installation.kubectl(shell, log_output=False)
     if _rollout(kubectl.get("statefulset", installation.named(STATEFUL_SET))):
         return False
-    table, is_healthy = status.ha_status(kubectl, installation.selector(STATEFUL_SET))
-    return is_healthy and status.is_standby_site(table)
+    instances = installation.selector(STATEFUL_SET)
+    return status.is_standby_site(kubectl, instances) and status.ha_status(kubectl, instances)[1]
 
 
 def _unusable(shell: Shell, installation: Installation, settings: Settings) -> str:

@@ -1,5 +1,6 @@
 """Finds the kube-flask installation that an operator command acts on: one name in one namespace of one cluster."""
 
+import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -61,6 +62,11 @@ class Installation:
         """Return kubectl's option that selects the installation's objects, or those of some components."""
         among = f",app.kubernetes.io/name in ({','.join(components)})" if components else ""
         return f"--selector={PART_OF}={self.labels[PART_OF]}{among}"
+
+    @property
+    def kubectl_command(self) -> str:
+        """The start of a kubectl command for this namespace, as the user would type it."""
+        return shlex.join(["kubectl", *self.program[1:], "-n", self.namespace])
 
     def kubectl(self, shell: Shell, *, log_output: bool) -> Kubectl:
         """Return a kubectl for this namespace that writes to the step's log."""

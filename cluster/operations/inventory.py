@@ -5,7 +5,6 @@ and the Secrets that they use in its file objects.json.
 """
 
 import json
-import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
@@ -76,7 +75,7 @@ def _missing_secrets(
         return []
     if (existing := _existing(kubectl, entries, "secret")) is None:
         return compare(entries, {"secret": None}, ())
-    ours = shlex.join(["kubectl", *installation.program[1:], "-n", installation.namespace])
+    ours = installation.kubectl_command
     recover = (
         "restore the values from the running pods, before those are replaced",
         f"{ours} exec deploy/{installation.named('pgpool')} -- ha secrets export | "

@@ -1,6 +1,6 @@
 """`kube-flask status` on any cluster: the pods, why they do not start, missing objects, and `ha status`."""
 
-import re
+import json
 import shlex
 
 from rich.console import Console
@@ -23,10 +23,12 @@ def show(installation: Installation, shell: Shell, console: Console) -> int:
     kubectl = installation.kubectl(shell, log_output=False)
     with as_step_failure(installation.cluster):
         pods = kubectl.run("get", "pods", installation.selector(), "--output=wide").strip()
-    table, healthy = ha_status(kubectl, installation.selector(STATEFUL_SET))
+    instances = installation.selector(STATEFUL_SET)
+    table, healthy = ha_status(kubectl, instances)
     found = problems(installation, shell)
-    if is_standby_site(table):
-        found = [one for one in found if not one.what.startswith(inventory.NO_READY_POD)]
+    unready = [one for one in found if one.what.startswith(inventory.NO_READY_POD)]
+    if unready and is_standby_site(kubectl, instances):
+        found = [one for one in found if one not in unready]
     for text in (str(installation), pods or "no pods", table, *map(paragraph, found)):
         console.print(text, markup=False, soft_wrap=True)
     return 0 if healthy and is_sound(found) else 1
@@ -38,10 +40,10 @@ def problems(installation: Installation, shell: Shell) -> list[Problem]:
     with as_step_failure(installation.cluster):
         absent = inventory.check(installation, kubectl)
         instances = kubectl.get("statefulsets,pods", installation.selector(STATEFUL_SET))["items"]
-    command = shlex.join(["kubectl", *installation.program[1:], "-n", installation.namespace])
+    held = held_rollouts(instances, installation.kubectl_command)
     remote = remote_clients.check(installation, kubectl)
     # The command that corrects a failed start comes last, where the user looks for it.
-    return [*held_rollouts(instances, command), *absent, *remote, *start_problems(installation, shell)]
+    return [*held, *absent, *remote, *start_problems(installation, shell)]
 
 
 def start_problems(installation: Installation, shell: Shell) -> list[Problem]:
@@ -55,9 +57,11 @@ def start_problems(installation: Installation, shell: Shell) -> list[Problem]:
     )
 
 
-def is_standby_site(table: str) -> bool:
-    """Return whether the output of `ha status` is a standby site's, whose poolers and applications are never ready."""
-    return bool(re.search(r"^site \S+: standby\b", table, re.MULTILINE))
+def is_standby_site(kubectl: Kubectl, selector: str) -> bool:
+    """Return whether the selected pods are a standby site, whose poolers and applications are never ready."""
+    # `ha site` fails without the setting `site`, and in releases that have no sites.
+    output, has_site = _ha(kubectl, selector, "site", "status")
+    return has_site and json.loads(output)["phase"] == "standby"
 
 
 def is_sound(found: list[Problem]) -> bool:
@@ -74,6 +78,11 @@ def paragraph(problem: Problem) -> str:
 
 def ha_status(kubectl: Kubectl, selector: str) -> tuple[str, bool]:
     """Return the output of `ha status` from the first selected pod that responds, and whether it reports health."""
+    return _ha(kubectl, selector, "status")
+
+
+def _ha(kubectl: Kubectl, selector: str, *arguments: str) -> tuple[str, bool]:
+    """Return the output of `ha` from the first selected pod that prints any, and whether it exited with 0."""
     running = kubectl.try_run(
         "get", "pods", selector, "--field-selector=status.phase=Running", "--output=name"
     )
@@ -81,9 +90,9 @@ def ha_status(kubectl: Kubectl, selector: str) -> tuple[str, bool]:
         return "no postgres pod is running", False
     for pod in (running or "").split():
         try:
-            return kubectl.run("exec", pod, "--", "ha", "status", timeout_s=HA_STATUS_S).strip(), True
+            return kubectl.run("exec", pod, "--", "ha", *arguments, timeout_s=HA_STATUS_S).strip(), True
         except KubectlError as error:
             # For an unhealthy cluster, `ha status` prints its table and exits with 1.
             if error.stdout.strip():
                 return error.stdout.strip(), False
-    return "`ha status` failed or timed out on every postgres pod", False
+    return f"`ha {' '.join(arguments)}` failed or timed out on every postgres pod", False

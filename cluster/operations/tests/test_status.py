@@ -1,0 +1,19 @@
+"""`kube-flask status` and `deploy` recognize a standby site."""
+
+import pytest
+
+from cluster.kubectl import Kubectl
+from cluster.operations.status import is_standby_site
+
+
+@pytest.mark.parametrize(
+    ("ha_site_status", "expected"),
+    [
+        ("""echo '{"phase": "standby"}'""", True),
+        ("""echo '{"phase": "activating"}'""", False),
+        ("echo \"invalid choice: 'site'\" >&2; exit 2", False),
+    ],
+)
+def test_only_the_phase_standby_counts(ha_site_status, expected):
+    script = f'case "$*" in get*) echo pod/postgres-0 ;; *"ha site status") {ha_site_status} ;; esac'
+    assert is_standby_site(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x") is expected
