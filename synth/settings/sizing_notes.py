@@ -49,17 +49,11 @@ def _derived(settings: Settings) -> list[str]:
     }
     groups[f"storage.size ({settings.storage.size})"] = derived_parameters.of_volume(settings)
     explicit = parameters.normalized(settings.postgres.parameters)
-    notes = [
+    return [
         f"derived from {source}: {', '.join(shown)}"
         for source, values in groups.items()
         if (shown := [f"{name} = {value}" for name, value in values.items() if name not in explicit])
     ]
-    if notes and settings.postgres.derive_parameters == "auto":
-        notes.append(
-            "a database created by release 0.12 or earlier gets derived values only once those sizes change, or with "
-            "postgres.derive_parameters: always"
-        )
-    return notes
 
 
 def _memory(settings: Settings, part: str, resources: Resources) -> Iterator[str]:

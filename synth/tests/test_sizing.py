@@ -52,7 +52,6 @@ def test_a_large_instance_gets_parameters_for_its_size(preset: str | None) -> No
         (f"{P}Work_Mem=8MB", " work_mem ="),
         (f"{P}max_wal_size=1GB", "wal_size ="),
         ("postgres.derive_parameters=never", "derived"),
-        ("postgres.derive_parameters=always", "release 0.12"),
     ],
 )
 def test_explicit_values_win(setting: str, left_out: str) -> None:
