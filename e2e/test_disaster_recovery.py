@@ -18,7 +18,7 @@ from cluster.offline import conda
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.clients.page import sections
-from e2e.support.documented import ROOT, CommandRunner
+from e2e.support.documented import APPLY_STEPS, ROOT, CommandRunner
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.seaweedfs import Bucket, seaweedfs
@@ -32,10 +32,11 @@ pytestmark = [
 ]
 
 NAMESPACE = "kube-flask-disaster"
-RESTORE, SECRETS, APPLY = sections(ROOT / "docs" / "how-to" / "disaster-recovery.md")[
+RESTORE, SECRETS, WAIT = sections(ROOT / "docs" / "how-to" / "disaster-recovery.md")[
     "Restore into a new cluster"
 ]
 [SAVE_PASSPHRASE] = sections(ROOT / "docs" / "how-to" / "backups.md")["Save the passphrase"]
+APPLY = "\n".join((*APPLY_STEPS, WAIT.text))
 CREDENTIALS = "store-keys"
 ROWS = "SELECT note FROM history ORDER BY id"
 
@@ -116,7 +117,7 @@ def install_and_upgrade(operator: Operator, platform: UpgradedDeployment, old_ta
     operator.write_settings(OLD, old_tag)
     operator.type("".join(line for line in SECRETS.text.splitlines(True) if "passphrase" not in line))
     # `ha status` may still report the first backup as missing.
-    install = APPLY.text.rpartition("kubectl")[0]
+    install = APPLY.rpartition("kubectl")[0]
     operator.type(install)
     operator.type(f"{SAVE_PASSPHRASE.text.strip()} > passphrase.txt")
     write(platform, "before the upgrade")
@@ -136,7 +137,7 @@ def restore(operator: Operator, platform: UpgradedDeployment, tag: str, lineage:
     """Follow the page, which names no lineage, and assert that the restore has taken this one."""
     operator.write_settings(NEW, tag, **yaml.safe_load(RESTORE.text))
     operator.type(SECRETS.text)
-    operator.type(APPLY.text)
+    operator.type(APPLY)
     assert [node["major"] for node in platform.wait_healthy()] == [NEW] * 3
     assert lineage in platform.deployment("logs", "postgres-0", "--container=postgres")
     uri = platform.deployment("get", "secret", f"db-{DATABASE}", "--output=jsonpath={.data.uri}")

@@ -15,6 +15,7 @@ from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared
 from e2e.clients.programs import PAGE, PROGRAMS, Running
 from e2e.conftest import BUILD, Measured
+from e2e.support.documented import APPLY_STEPS
 from e2e.support.kubectl import Kubectl, changed
 from e2e.support.platform import primary, wait_new_primary
 from e2e.support.waiting import eventually
@@ -41,8 +42,8 @@ def commands(heading: str) -> list[str]:
 
 
 MY_YAML = next(block for block in PAGE["A database of your own"] if block.language == "yaml")
-BOTH, *MORE = commands("A database of your own")
-SYNTH, APPLY = BOTH.splitlines()
+MORE = commands("A database of your own")
+SYNTH, APPLY = APPLY_STEPS
 DIFF = "kubectl diff --server-side -f dist"
 CHANGES = BUILD / "declared" / "changes"
 DATABASE = {"ConfigMap/create-secret", "ConfigMap/ha", "Job/create-secret"}

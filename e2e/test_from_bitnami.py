@@ -16,7 +16,7 @@ from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared, namespace
 from e2e.clients.page import sections
 from e2e.conftest import Measured
-from e2e.support.documented import ROOT
+from e2e.support.documented import APPLY_STEPS, ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
@@ -102,9 +102,9 @@ def chart(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> Iterator[Char
 @pytest.fixture
 def destination(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
     """Declare the destination database as the manual describes."""
-    wanted, apply = PAGE[DECLARE]
+    [wanted] = PAGE[DECLARE]
     try:
-        with declared(target, kubectl, settings, yaml.safe_load(wanted.text), [apply.text]) as found:
+        with declared(target, kubectl, settings, yaml.safe_load(wanted.text), APPLY_STEPS) as found:
             yield found
     finally:
         kubectl("delete", "pod/move", "secret/old", "--ignore-not-found", "--grace-period=1")

@@ -22,7 +22,7 @@ from cluster.images import builder
 from cluster.settings import Settings
 from e2e.clients.page import sections
 from e2e.conftest import Measured
-from e2e.support.documented import ROOT
+from e2e.support.documented import APPLY_STEPS, ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.manual_session import MY, Newcomer, commands
 
@@ -36,7 +36,7 @@ README, INSTALL, CONNECT, BACKUPS = (
 )
 OWN = "A database of your own"
 BESIDE, PLACE = "Restore beside the cluster", "Restore in place"
-APPLY = "kubectl apply --server-side -f dist"
+_, APPLY = APPLY_STEPS
 NAMESPACE = "newcomer"
 """The test's namespace. The manual's namespace is already used by `make up`."""
 RECOVERY_TARGET = "2026-12-20 14:02:59 UTC"
@@ -176,7 +176,7 @@ def test_from_the_readme_to_the_removal(user: Newcomer, settings: Settings, meas
     user.run(["kubectl create namespace web"])
     user.follow(CONNECT, OWN, meant=DATABASE, applied=lambda: user.until(probe, "as shop", within=CREATED_S))
     user.follow(CONNECT, "In another namespace")
-    user.run([command_with(CONNECT, OWN, "kube-flask synth"), APPLY])
+    user.run(APPLY_STEPS)
     shop = Application(user, f"kube-flask/postgres:{builder.loaded_tags(settings)['postgres']}")
     shop.start()
     user.run([shop.psql_command("CREATE TABLE orders AS SELECT 'a lamp' AS item")])

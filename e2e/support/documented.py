@@ -10,7 +10,18 @@ from pathlib import Path
 
 from e2e.clients.page import INDENTED, parse
 
-__all__ = ["COMPOSE", "DOWN", "LOCAL", "OWN", "PYTHON", "ROOT", "UP", "CommandRunner", "blocks"]
+__all__ = [
+    "APPLY_STEPS",
+    "COMPOSE",
+    "DOWN",
+    "LOCAL",
+    "OWN",
+    "PYTHON",
+    "ROOT",
+    "UP",
+    "CommandRunner",
+    "blocks",
+]
 
 ROOT = Path(__file__).parents[2]
 LOCAL = ROOT / "docs" / "how-to" / "install.md"
@@ -22,6 +33,8 @@ DOWN = ("Remove it",)
 They are run by docs/tests/test_install_page.py, e2e/test_init_and_deploy.py, e2e/test_compose.py and
 e2e/support/single_node.py.
 """
+APPLY_STEPS = "kube-flask synth --settings my.yaml", "kubectl apply --server-side -f dist"
+"""What the tests run where a page says "apply": the cdk8s method of "Change settings" in install.md."""
 TIMEOUT_S = 1200
 """Timeout of one command. Creating the cluster on a fresh machine with 2 cores takes 14 minutes."""
 TAIL = 2000

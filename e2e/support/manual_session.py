@@ -8,7 +8,7 @@ from dataclasses import dataclass, fields
 import yaml
 
 from e2e.clients.page import Block, sections
-from e2e.support.documented import ROOT, CommandRunner
+from e2e.support.documented import APPLY_STEPS, ROOT, CommandRunner
 from e2e.support.kubectl import changed
 from e2e.support.waiting import eventually
 from synth.settings import Settings
@@ -52,8 +52,8 @@ class Newcomer(CommandRunner):
     ) -> str:
         """Apply the settings and run the commands of one section in order, and return their output.
 
-        `meant` lists the objects that the section's `kubectl apply` must change. None skips that check, for a first
-        installation. `applied` is called after the apply, to wait for its effect.
+        `meant` is for a section that says "apply" before its commands: it lists the objects that the apply must change.
+        `applied` is called after the apply, to wait for its effect.
 
         Raises AssertionError with the page, the heading and the failed command.
         """
@@ -62,7 +62,7 @@ class Newcomer(CommandRunner):
             if block.language == "yaml":
                 self._add_settings(block)
                 continue
-            for command in commands(block.text):
+            for command in (*(() if meant is None else APPLY_STEPS), *commands(block.text)):
                 try:
                     output.append(self._run_checked(command, meant, applied))
                 except AssertionError as error:

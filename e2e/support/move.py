@@ -22,7 +22,7 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.clients.declared import typist
 from e2e.clients.page import sections
-from e2e.support.documented import ROOT
+from e2e.support.documented import APPLY_STEPS, ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import SMALL
 from e2e.support.waiting import eventually
@@ -36,6 +36,8 @@ OLD = "old-postgresql-ha-postgresql-0"
 SHOP_PASSWORD = 'shop\'s "old" one'
 REPORTER = "CREATE ROLE report LOGIN PASSWORD 'of the reporter'"
 PREPARE = "1. Prepare the source"
+APPLYING = "2. Declare the databases, the roles and the source", "7. Clean up"
+"""The sections that say "apply" before their commands."""
 SETTINGS = (f"namespace={NAMESPACE}", "cluster_scoped=false", "backup.kind=volume")
 OPTIONS = (*SMALL, *(f"--set={one}" for one in SETTINGS), "--allow-failpoints")
 SQL_S = 1800
@@ -144,7 +146,8 @@ class Migration:
             elif block.language == "sql":
                 output += self.source_sql(*block.text.splitlines(), database="postgres")
             elif block.language == "sh":
-                output += "".join(replace(runner, replaced=replaced).run([f"set -e\n{block.text}"]).values())
+                script = "\n".join(("set -e", *(APPLY_STEPS if heading in APPLYING else ()), block.text))
+                output += "".join(replace(runner, replaced=replaced).run([script]).values())
         return output
 
     def write_settings(self, settings: dict[str, Any]) -> None:
