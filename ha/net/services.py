@@ -16,20 +16,13 @@ API_S = 1.0
 
 def pool_addresses(settings: Settings) -> list[str]:
     """Return the pooler pods' addresses from the Kubernetes API, else from DNS, whose answer may be 30 s old."""
-    return _published(settings) or _resolved(settings)
+    name = all_poolers(settings)
+    return PODS.of_service(name.partition(".")[0], API_S) or addresses(name, settings.agent_port)
 
 
 def running_pool_addresses(settings: Settings) -> list[str]:
     """Leave out terminating pods if the API answers. On a dead node, a replaced pod stays terminating for ever."""
     return PODS.of_service(settings.pools.partition(".")[0], API_S) or pool_addresses(settings)
-
-
-def _published(settings: Settings) -> list[str]:
-    return PODS.of_service(all_poolers(settings).partition(".")[0], API_S) or []
-
-
-def _resolved(settings: Settings) -> list[str]:
-    return addresses(all_poolers(settings), settings.agent_port)
 
 
 def missing_services(answering: Sequence[Member]) -> list[str]:
