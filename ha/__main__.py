@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from ha.base.process import log_to_stdout
+from ha.base.logs import choose_log_level, log_to_stdout
 from ha.base.settings import Settings, SettingsError
 
 __all__ = ["main"]
@@ -157,6 +157,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Invalid settings give a one-line error message and exit code 2."""
     args = _parser().parse_args(argv)
     log_to_stdout()
+    if args.command in ("node", "pool"):
+        choose_log_level()
     try:
         return _run(args, Settings.load())
     except SettingsError as error:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 import psycopg2
 
+from ha.base.logs import FailureLog
 from ha.base.poll_interval import CALM_PERIOD_S, Pace
 from ha.base.process import CommandFailed
 
@@ -44,6 +45,7 @@ class PeriodicTask:
         self.after, self.sooner, self.pace = after, sooner, pace
         self._again_s, self._calm_s = period_s if again_s is None else again_s, calm_s
         self.log = logging.getLogger(f"ha.{name}")
+        self._failures = FailureLog(self.log)
         self._is_stopped = False
 
     def start(self) -> None:
@@ -59,7 +61,7 @@ class PeriodicTask:
         try:
             pause = self._task()
         except (CommandFailed, psycopg2.Error, OSError) as error:
-            self.log.warning("retrying in %g s: %s", self._again_s, str(error).strip())
+            self._failures.report(f"retrying in {self._again_s:g} s", error)
         except Exception:
             self.log.exception("retrying in %g s", self._again_s)
         else:

@@ -11,7 +11,6 @@ import os
 import select
 import signal
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -30,7 +29,6 @@ __all__ = [
     "catches",
     "end_group",
     "ends",
-    "log_to_stdout",
     "on_exit",
     "on_termination",
     "restart_in_s",
@@ -52,13 +50,6 @@ IMMEDIATE_STOP_S = 1.0
 KILLED_S = 5.0
 """Longest wait for a killed process. It exits at once unless it is blocked on a stalled disk."""
 ENDS = (signal.SIGTERM, signal.SIGINT)
-
-
-def log_to_stdout() -> None:
-    """Send log lines to stdout, where Kubernetes collects them. Each entry point calls this once."""
-    logging.basicConfig(
-        level=logging.INFO, stream=sys.stdout, format="%(asctime)s %(levelname)s %(name)s %(message)s"
-    )
 
 
 class CommandFailed(RuntimeError):

@@ -15,6 +15,7 @@ import psycopg2
 
 from ha.backup.pgbackrest import failed
 from ha.base import timeouts
+from ha.base.logs import FailureLog, failure_level, one_line
 from ha.base.process import STABLE_S, restart_in_s
 from ha.base.settings import SettingsError
 from ha.decider import action as do
@@ -63,6 +64,7 @@ class Executor:
         self.operation: State | None = None
         """The one slot for a long operation."""
         self.attempts: dict[object, Attempt] = {}
+        self.failures = FailureLog(log)
         self.exits = Exits()
         self.is_finished = False
         self._error: tuple[object, str] = (None, "")
@@ -115,8 +117,9 @@ class Executor:
             result = self._run(action, now)
         except FAILURES as error:
             result = Reply(False, str(error).strip())
-            log.error("tick failed, will retry: %s", result.why)
-            self._error = kind_of(action), " ".join(result.why.split())
+            name = action.name if isinstance(action, Step) else type(action).__name__
+            self.failures.report(f"will retry the action {name}", error)
+            self._error = kind_of(action), one_line(error)
         finally:
             if result is not None:
                 self._record(kind_of(action), succeeded=result.succeeded)
@@ -219,7 +222,9 @@ class Executor:
         """Log the exit, and delay the next start. On a full volume, release the space that is kept for this case."""
         instance = self._instance
         code = instance.server.forget()
-        log.error("decision report crash: postgres exited unexpectedly with code %s", code)
+        was_stable = time.monotonic() - self._started_at > STABLE_S
+        level = failure_level(0 if was_stable else self.exits.failed_starts + 1)
+        log.log(level, "decision report crash: postgres exited unexpectedly with code %s", code)
         instance.actions.ended()
         instance.once.last = f"PostgreSQL exited unexpectedly with code {code}"
         instance.actions.sampler.idle("stopped", instance.once.last)
@@ -230,9 +235,10 @@ class Executor:
         instance.actions.sampler.measure_free_space()
 
     def _log_start(self, how: Bootstrap | Resume | StartStandby, now: Snapshot) -> None:
-        log.info(
-            "decision start %s from %s and %s", how, self._instance.volume.inspect(), brief(now.everyone)
-        )
+        data = self._instance.volume.inspect()
+        timeline = f" on timeline {data.timeline}" if data.timeline else ""
+        log.info("decision start %s%s: %s", _role(how), timeline, brief(now.everyone) or "it has no peers")
+        log.debug("starting with %s from %s, beside %s", how, data, now.everyone)
 
     def _start(self, how: Bootstrap | Resume | StartStandby) -> None:
         instance = self._instance
@@ -373,6 +379,12 @@ class Executor:
             log.info("switchover %s: %s", cause.value, result.why)
         # A scaling switchover that has not stopped PostgreSQL has cost nothing, so the next one need not wait.
         return None if resize and instance.voter.leads == now.me.leads else _reply(result)
+
+
+def _role(how: Bootstrap | Resume | StartStandby) -> str:
+    if isinstance(how, Resume):
+        return f"as the primary of epoch {how.record.leading} again"
+    return "a new cluster" if isinstance(how, Bootstrap) else "as a standby"
 
 
 def _reply(result: ElectionResult) -> Reply:

@@ -67,7 +67,7 @@ class Decider:
         try:
             action = self._decide_and_act()
         except FAILURES as error:
-            log.error("tick failed, will retry: %s", str(error).strip())
+            self._executor.failures.report("will retry in the next tick", error)
             action = Wait()
         if not self._instance.pace.is_calm:
             self._instance.feed.publish()

@@ -24,7 +24,7 @@ from ha.failover.election_timing import (
 )
 from ha.failover.peers import Peers
 from ha.failover.phases import Phases
-from ha.postgres.monitoring.status import NodeStatus
+from ha.postgres.monitoring.status import LogOnce, NodeStatus
 from ha.quorum.candidacy import Next, Verdict, close, count, lead, next_try, promised_since, start_election
 from ha.quorum.record import NEVER, Epoch, Record, Sizes
 from ha.quorum.sizes import largest, merged, sizes_that_count
@@ -39,6 +39,7 @@ from ha.quorum.vote import (
     answer,
     answer_from_json,
     consider,
+    describe_answer,
     request_to_json,
 )
 from ha.quorum.vote_record import Busy, Voter
@@ -301,6 +302,7 @@ class VoteHandler:
         self._actions = actions
         self._peers = peers
         self._voted, self._voted_at = NEVER, 0.0
+        self._once = LogOnce(log)
 
     def vote(self, request: Request) -> Answer:
         """Answer one vote request. Silent means "not yet": the candidate retries, and a recorded vote stays binding."""
@@ -314,12 +316,8 @@ class VoteHandler:
                 given = self._vote(request, statuses)
         except (Busy, OSError) as error:
             return Silent(str(error))
-        log.info(
-            "vote request for epoch %s%s: %s",
-            request.epoch,
-            " (switchover)" if request.handoff is not None else "",
-            given,
-        )
+        switchover = "" if request.handoff is None else " (switchover)"
+        self._once.say(f"vote request for epoch {request.epoch}{switchover}: {describe_answer(given)}")
         return given
 
     def _vote(self, request: Request, statuses: Mapping[Epoch, NodeStatus | None]) -> Answer:

@@ -9,6 +9,7 @@ import logging
 import time
 from dataclasses import dataclass, replace
 
+from ha.base.logs import failure_level, one_line
 from ha.base.process import back_off_s
 from ha.base.settings import Settings
 from ha.failover.acknowledged_wal import other_copy
@@ -53,7 +54,7 @@ class Retries:
 
     def __init__(self) -> None:
         self._epoch: Epoch | None = None
-        self._failures, self._next = 0, 0.0
+        self.failures, self._next = 0, 0.0
 
     def blocked(self, now: float) -> Epoch | None:
         """Return the epoch with whose primary no attempt is due yet, if any."""
@@ -61,16 +62,16 @@ class Retries:
 
     def failed(self, epoch: Epoch, now: float, took_s: float) -> float:
         """Count a failure that took `took_s`, and return the seconds until the next attempt."""
-        self._failures = self._failures + 1 if epoch == self._epoch else 1
+        self.failures = self.failures + 1 if epoch == self._epoch else 1
         pause = min(
-            back_off_s(self._failures, PAUSE_S, PAUSE_MAX_S), max(SHORT_RETRY_S, RETRY_FACTOR * took_s)
+            back_off_s(self.failures, PAUSE_S, PAUSE_MAX_S), max(SHORT_RETRY_S, RETRY_FACTOR * took_s)
         )
         self._epoch, self._next = epoch, now + pause
         return pause
 
     def succeeded(self) -> None:
         """Reset the back-off."""
-        self._epoch, self._failures, self._next = None, 0, 0.0
+        self._epoch, self.failures, self._next = None, 0, 0.0
 
 
 def choose_rejoin_method(
@@ -204,7 +205,8 @@ class Rejoin:
         elif isinstance(error, Abandoned):
             log.info("abandoned the %s from %s: %s", plan.way.name.lower(), plan.primary, error)
         else:
-            now, why = time.monotonic(), " ".join(str(error).split())
+            now, why = time.monotonic(), one_line(error)
             pause = self._retries.failed(plan.epoch, now, now - self._planned_at)
-            log.error("the clone from %s failed, retrying in %.0f s: %s", plan.primary, pause, why)
+            level = failure_level(self._retries.failures)
+            log.log(level, "the clone from %s failed, retrying in %.0f s: %s", plan.primary, pause, why)
             self._actions.sampler.remark = f"its last clone failed: {why}"

@@ -237,9 +237,8 @@ class Switchover:
         except (OSError, ValueError) as error:
             log.warning("could not read the CPU load before the switchover: %s", error)
         else:
-            log.info(
-                "the CPUs were %s busy before the switchover", " ".join(f"{each:.0%}" for each in shares)
-            )
+            last = " ".join(f"{each:.0%}" for each in shares[-3:])
+            log.info("the CPUs were %s busy just before the switchover", last)
 
     def _prepare_shutdown(self, within_s: float) -> None:
         """Run a checkpoint and begin a new WAL segment while clients are still served. A failure is only logged."""

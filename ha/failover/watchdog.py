@@ -16,7 +16,8 @@ import sys
 import time
 from collections.abc import Callable
 
-from ha.base.process import IMMEDIATE_STOP_S, Child, log_to_stdout, process, send
+from ha.base.logs import log_to_stdout
+from ha.base.process import IMMEDIATE_STOP_S, Child, process, send
 
 __all__ = ["BEAT_S", "NO_PID", "MissedBeats", "Watchdog", "main"]
 

@@ -242,7 +242,10 @@ class Hosts:
             return self._complain(error)
         self._written = dict(addresses)
         self.held = frozenset(parse_hosts(content.decode())[1])
-        log.info("names: %s", ", ".join(f"{h.split('.', 1)[0]} {a or '?'}" for h, a in addresses.items()))
+        known = (
+            f"{h.split('.', 1)[0]} {'has no pod' if a == ABSENT else a}" for h, a in addresses.items() if a
+        )
+        log.info("names: %s", ", ".join(known) or "no address is known")
 
     def _complain(self, error: Exception) -> None:
         if not self._complained:

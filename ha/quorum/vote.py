@@ -41,6 +41,7 @@ __all__ = [
     "answer_from_json",
     "answer_to_json",
     "consider",
+    "describe_answer",
     "request_from_json",
     "request_to_json",
 ]
@@ -248,6 +249,13 @@ def answer(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
     if not facts.whole or facts.wal_end is None:
         return Silent("the end of the local WAL is not known yet")
     return Granted(epoch, position(record, facts.wal_end), newest(record))
+
+
+def describe_answer(given: Answer) -> str:
+    """Return the answer in words, for the voter's log."""
+    if isinstance(given, Granted):
+        return f"voted for it, with WAL up to {given.position}"
+    return f"{'refused' if isinstance(given, Refused) else 'no vote yet'}, because {given.why}"
 
 
 def request_to_json(request: Request) -> dict[str, Any]:

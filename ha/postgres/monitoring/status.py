@@ -296,13 +296,13 @@ def observed_seconds(since: float, now: float) -> float:
 class LogOnce:
     """Logs a message once, as long as it stays the same."""
 
-    def __init__(self) -> None:
-        self.last = ""
+    def __init__(self, logger: logging.Logger = log) -> None:
+        self.last, self._log = "", logger
 
     def say(self, what: str) -> None:
         """Log the message, unless it equals the previous one."""
         if what != self.last:
-            log.info("%s", what)
+            self._log.info("%s", what)
             self.last = what
 
 
@@ -360,11 +360,10 @@ def epochs_seen(answers: Answers) -> tuple[Epoch, ...]:
 
 def brief(answers: Answers) -> str:
     """Return the answers as one line for the log."""
-    return ", ".join(f"{name}={_one(answer)}" for name, answer in answers.items())
+    return ", ".join(f"{name} {_one(answer)}" for name, answer in answers.items())
 
 
 def _one(answer: NodeStatus | None) -> str:
     if answer is None:
-        return "silent"
-    leads = "" if answer.leads is None else f" leads {answer.leads}"
-    return f"{answer.role} {answer.position}{leads}"
+        return "does not respond"
+    return f"is {answer.role}" if answer.leads is None else f"is primary of epoch {answer.leads}"

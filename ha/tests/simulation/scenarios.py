@@ -29,7 +29,7 @@ COUNTED = {
     "decision stand with": "elections",
     "decision hand over %s to": "switchovers",
     "decision step down": "step-downs",
-    "tick failed": "failed ticks",
+    "will retry": "failed ticks",
 }
 """The agent's log lines that are counted, by their beginning."""
 

@@ -1,0 +1,78 @@
+"""Set up the log, and keep repeated failures from flooding it.
+
+ERROR means that an operator must act. A failure that the agent retries or repairs is a WARNING until it lasts.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import sys
+import time
+
+__all__ = ["FailureLog", "choose_log_level", "failure_level", "log_to_stdout", "one_line"]
+
+LEVEL = "HA_LOG_LEVEL"
+FAILURES_IN_A_ROW = 5
+"""A PostgreSQL that does not start is recloned after four failures, so only the fifth needs an operator."""
+REPEAT_S, LASTING_S = 60.0, 120.0
+CANNOT_CONNECT_NOW = "the database system is "
+"""How PostgreSQL's refusal of a login begins while it starts, recovers or shuts down (SQLSTATE 57P03)."""
+
+
+class _OneLineFormatter(logging.Formatter):
+    """Keeps each message on the line that has its time and level. A traceback keeps its own lines."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        return one_line(super().formatMessage(record))
+
+
+def log_to_stdout() -> None:
+    """Send log lines to stdout, where Kubernetes collects them. Each entry point calls this once."""
+    handler = logging.StreamHandler(sys.stdout)
+    handler.setFormatter(_OneLineFormatter("%(asctime)s %(levelname)s %(name)s %(message)s"))
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
+
+
+def choose_log_level() -> None:
+    """Apply HA_LOG_LEVEL. Only the agents do: commands inherit the variable, and programs parse their output."""
+    log, level = logging.getLogger("ha"), os.environ.get(LEVEL, "").lower()
+    if level == "debug":
+        log.setLevel(logging.DEBUG)
+    elif level not in ("", "info"):
+        log.warning("%s must be info or debug, not %r; using info", LEVEL, level)
+
+
+def one_line(text: object) -> str:
+    """Return the text without line breaks, of which libpq's errors have several."""
+    return " ".join(str(text).split())
+
+
+def failure_level(in_a_row: int) -> int:
+    """Return the level for a failure that the agent retries, and that has happened this many times in a row."""
+    return logging.ERROR if in_a_row >= FAILURES_IN_A_ROW else logging.WARNING
+
+
+class FailureLog:
+    """Logs the failures of a loop that retries quickly: each one once a minute, and as an ERROR once they last."""
+
+    def __init__(self, log: logging.Logger) -> None:
+        self._log = log
+        self._since = self._failed_at = self._logged_at = -math.inf
+        self._logged: tuple[int, str] | None = None
+
+    def report(self, what: str, error: Exception) -> None:
+        """Log `what: error`. A PostgreSQL that is only starting or stopping is no reason for a warning."""
+        now, line = time.monotonic(), f"{what}: {str(error).strip()}"
+        is_expected = CANNOT_CONNECT_NOW in line
+        if is_expected or now - self._failed_at > REPEAT_S:
+            self._since = now
+        self._failed_at = now
+        is_lasting = now - self._since >= LASTING_S
+        level = logging.INFO if is_expected else logging.ERROR if is_lasting else logging.WARNING
+        if (level, line) == self._logged and now - self._logged_at < REPEAT_S:
+            level = logging.DEBUG
+        else:
+            self._logged, self._logged_at = (level, line), now
+        self._log.log(level, line)
