@@ -6,14 +6,12 @@ list of backends with their status and role). It then corrects pgpool if the two
 
 from __future__ import annotations
 
-import json
 import logging
 import threading
 import time
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from ha.base.names import named
 from ha.base.periodic import PeriodicTask
@@ -268,7 +266,9 @@ class Agent:
             "why": action.why,
             "facts": facts.to_json(),
         }
-        log.warning("decision %s", json.dumps(self.pool.last))
+        aim = f"{action.do} {action.node}".strip()
+        log.warning("decision %s: %s (rule %d)", aim, action.why, action.rule)
+        log.debug("decided on %s", facts)
         self._history = self._history.after(action, now)
         # Create a new Counter, because HTTP threads may be reading the old one.
         self.pool.taken = self.pool.taken + Counter([(action.rule, action.do)])
@@ -304,20 +304,9 @@ class Agent:
                 pool.observer.pcp.attach(action.index)
 
     def _log_change(self, facts: PoolFacts) -> None:
-        before, after = _summary(self.pool.facts), _summary(facts)
-        if before != after:
-            log.info("seen %s", json.dumps(after))
-
-
-def _summary(facts: PoolFacts) -> dict[str, Any]:
-    truth = facts.truth
-    return {
-        "truth": truth.name if truth else None,
-        "view": {b.name: f"{b.status} {b.role}" for b in facts.view} if facts.view else None,
-        "nodes": {n.name: f"{n.role} epoch {n.epoch} timeline {n.timeline}" for n in facts.nodes},
-        "names": "in doubt" if facts.doubt else "fine",
-        "places": "all taken" if facts.full else "fine",
-    }
+        if (summary := facts.describe()) != self.pool.facts.describe():
+            log.info("%s", summary)
+            log.debug("seen %s", facts)
 
 
 def main(settings: Settings, run: Path = RUN) -> int:

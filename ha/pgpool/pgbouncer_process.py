@@ -21,6 +21,7 @@ import psycopg2.extensions
 
 from ha.base import twin_logins
 from ha.base.atomic_file import put
+from ha.base.logs import failure_level
 from ha.base.process import Child, Restarts, process
 from ha.base.settings import Pooled, Secrets, Settings
 from ha.base.template import fill
@@ -166,7 +167,7 @@ class Pgbouncer(Child):
         """Start PgBouncer for the primary at this address, unless it is in the back-off after repeated crashes."""
         if self._child is not None:
             self._restarts.ended(now)
-            log.error("PgBouncer exited unexpectedly (%s)", self.forget())
+            log.log(failure_level(self._restarts.deaths), "PgBouncer exited unexpectedly (%s)", self.forget())
         if now < self._restarts.not_before:
             return
         self._lookup_role.test(address)

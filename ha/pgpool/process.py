@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import IO
 
+from ha.base.logs import failure_level
 from ha.base.process import Child, CommandFailed, Heartbeat, Restarts, processes, run, send
 from ha.base.settings import Settings
 from ha.base.terminations import Reason, record
@@ -31,10 +32,16 @@ NICE_INCREMENT = 5
 """pgpool's nice(1) increment. Hundreds of busy children must not keep the agent from noticing a new primary."""
 FAST_STOP_S = 3.0
 """How long to wait for a fast shutdown. SIGINT stops pgpool within about 2 s, even during a search for a primary."""
-PCP_NOISE = re.compile(rb" pcp_\w+ pid \d+: LOG:  (forked new pcp worker|PCP process with pid)")
-"""Log lines that every request to pgpool's control port (PCP) causes.
+NOISE = re.compile(
+    rb" pcp_\w+ pid \d+: LOG:  (forked new pcp worker|PCP process(:| with pid)|restart request|signal_user1)"
+    rb"| (sr_check_worker|health_check\d*) pid \d+: LOG:  (process started|worker process received|reloading config)"
+    rb"| main pid \d+: LOG:  (Pgpool-II parent process|fork a new PCP child|PCP child \d+ exits with status 0 "
+    rb"|find_primary_node: (standby node|make_persistent)|failed to connect to PostgreSQL server)"
+    rb"| main pid \d+: DETAIL:  (Operation now in progress|Network is unreachable)"
+)
+"""Log lines that every request to pgpool's control port (PCP), or every failover and its search for a primary, causes.
 
-They are filtered here, because no log level hides LOG but keeps ERROR.
+They are filtered here, except at the debug level, because no level of pgpool hides LOG but keeps ERROR.
 """
 DONE = re.compile(rb"=== (Failover|Failback) done\.")
 """pgpool logs this when its child processes may continue after a failover (exec_child_restart in pgpool_main.c)."""
@@ -50,7 +57,7 @@ def _forward(
     refused: Callable[[], None] = lambda: None,
     failed: Callable[[str], None] = lambda user: None,
 ) -> None:
-    """Copy pgpool's log to stdout, without the lines that the agent's own PCP requests cause.
+    """Copy pgpool's log to stdout, without its routine lines.
 
     `done` is called after each failover, `refused` for each client that found no connection slot, and `failed` for each
     login with a wrong password.
@@ -63,7 +70,7 @@ def _forward(
                 failed(login[1].decode(errors="replace"))
             if DONE.search(line):
                 threading.Thread(target=done, name="rouse", daemon=True).start()
-            if not PCP_NOISE.search(line):
+            if not NOISE.search(line) or log.isEnabledFor(logging.DEBUG):
                 sys.stdout.buffer.write(line)
                 sys.stdout.buffer.flush()
 
@@ -94,7 +101,7 @@ class Pgpool(Child):
             if not self._lost_its_pid_file():
                 self._send_pending_reload()
                 return False
-            log.error("restarting pgpool: one of its child processes removed the pid file and the semaphores")
+            log.warning("restarting pgpool: one of its child processes removed its pid file and semaphores")
             self.restart(now, states)
             return True
         if self._child is not None:
@@ -203,7 +210,8 @@ class Pgpool(Child):
 
     def _clean_up(self, child: subprocess.Popen[bytes], now: float) -> None:
         pause_s = self._restarts.ended(now)
-        log.error("pgpool exited unexpectedly (%s), restarting in %.1f s", child.returncode, pause_s)
+        level = failure_level(self._restarts.deaths)
+        log.log(level, "pgpool exited unexpectedly (%s), restarting in %.1f s", child.returncode, pause_s)
         _clean_up_group(child.pid)
         self._child = None
 

@@ -191,8 +191,24 @@ class PoolFacts:
         """Return this instance's answer, or a Node with an error if it was not queried."""
         return next((node for node in self.nodes if node.name == name), Node(name, error="not queried"))
 
+    def describe(self) -> str:
+        """Return one line for the log: the primary, where pgpool sends writes, and what is out of order."""
+        truth, believed = self.truth, view_primary(self.view or ())
+        writes = f"sends writes to {believed.name}" if believed else "has no primary"
+        silent = ", ".join(node.name for node in self.nodes if not node.is_alive)
+        detached = ", ".join(backend.name for backend in self.view or () if not backend.attached)
+        parts = (
+            f"{truth.name} is primary of epoch {truth.epoch}" if truth else "no primary answers",
+            f"pgpool {writes if self.view else 'has not reported its backends'}",
+            f"no answer from {silent}" if silent else "",
+            f"pgpool does not use {detached}" if detached else "",
+            "DNS lookups fail" if self.doubt else "",
+            "all connection slots are in use" if self.full else "",
+        )
+        return "; ".join(filter(None, parts))
+
     def to_json(self) -> dict[str, Any]:
-        """Return the facts as JSON, for the log and /status."""
+        """Return the facts as JSON, for /status."""
         truth = self.truth
         # `held` and `renewing` described pgpool's health check, which is now off. They stay, with constant values, for
         # clients that read these keys.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ha.pgpool.status import Node, PoolFacts
+from ha.pgpool.status import Backend, Node, PoolFacts
 
 
 def primary(name: str, timeline: int, epoch: int = -1) -> Node:
@@ -71,3 +71,10 @@ def test_pgpool_starts_without_deposed_and_silent_instances(nodes: list[Node], e
 )
 def test_a_primary_of_an_older_epoch_is_deposed(nodes: list[Node], expected: bool) -> None:
     assert PoolFacts(None, tuple(nodes)).deposed("a") is expected
+
+
+def test_the_log_line_names_the_primary_and_what_is_out_of_order():
+    view = (Backend(0, "b", "up", "primary"), Backend(1, "c", "down", "standby"))
+    assert PoolFacts(view, (primary("a", 2, 4), SILENT)).describe() == (
+        "a is primary of epoch 4; pgpool sends writes to b; no answer from c; pgpool does not use c"
+    )
