@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import logging
+import os
 import re
 import signal
+import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
+from typing import IO
 
 import psycopg2.extensions
 
@@ -46,13 +49,28 @@ REPMGRD_NICE = BELOW_AGENT + BELOW_SERVER
 """repmgrd notices each failover and then starts `ha validate`, which must not take CPU time from the promotion."""
 USER = " user=([^ ]+)"
 HOST = "host=([^ ]+)"
+PROBLEM = re.compile(r"^(?:\[.*?\] )?\[?ERROR[]:] (.*)", re.MULTILINE)
+"""An error message of repmgr or repmgrd, without the lines that follow it, which have connection strings."""
+NOTICE = re.compile(r"\[.*?\] \[(NOTICE|WARNING|ALERT|CRIT|EMERG)\] (?!.*host=)")
+"""repmgrd's decisions and their reasons. Its errors are failed connections, which every failover causes."""
 
 
 def _repmgr(settings: Settings, *words: str, config: str = "repmgr.conf", **env: str) -> str:
     command = ["repmgr", *words, "-f", str(settings.run / config)]
-    output = run(command, timeout_s=COMMAND_LIMIT_S, env=env)
-    log.info("repmgr %s: %s", " ".join(words), " | ".join(output.strip().splitlines()[-3:]))
+    try:
+        output = run(command, timeout_s=COMMAND_LIMIT_S, env=env)
+    except CommandFailed as error:
+        log.debug("%s", error.output)
+        raise CommandFailed(command, error.code, _problems(error.output)) from error
+    log.debug("%s", output)
+    log.info("repmgr %s succeeded", " ".join(words[:2]))
     return output
+
+
+def _problems(output: str) -> str:
+    """Return repmgr's error messages, and PostgreSQL's reason if it has refused a login."""
+    found = [*PROBLEM.findall(output), *re.findall(r"(?:FATAL:|failed:(?! +FATAL:)) +(.*)", output)]
+    return "\n".join(dict.fromkeys(found)) or output
 
 
 def promote(
@@ -176,7 +194,7 @@ class Repmgrd(Child):
         super().__init__(lambda: None)
         self._settings = settings
         self._started = 0.0
-        self._user = ""
+        self._user = self._problem = ""
 
     def follow(self, user: str, registered: Callable[[], set[str]]) -> None:
         """Stop repmgrd once all rows of repmgr.nodes name a new login role. `keep` then starts it again.
@@ -193,10 +211,28 @@ class Repmgrd(Child):
             return
         code = self.forget()
         if code is not None:
-            log.warning("repmgrd exited with code %s", code)
+            log.warning("repmgrd exited with code %s%s", code, self._problem)
         config = str(self._settings.run / "repmgr.conf")
-        self._spawn(["repmgrd", "-f", config, "--daemonize=false", "--no-pid-file"], below=REPMGRD_NICE)
+        command = ["repmgrd", "-f", config, "--daemonize=false", "--no-pid-file"]
+        self._problem, (read, write) = "", os.pipe()
+        with os.fdopen(write, "wb") as output:
+            # Start the reader first: without one, repmgrd would hang once the pipe is full.
+            lines = os.fdopen(read, encoding="utf-8", errors="replace")
+            threading.Thread(target=self._forward, args=(lines,), name="repmgrd", daemon=True).start()
+            self._spawn(command, below=REPMGRD_NICE, stdout=output, stderr=output)
         self._started = time.monotonic()
+
+    def _forward(self, lines: IO[str]) -> None:
+        """Copy repmgrd's decisions to stdout, and log the rest of its output at the debug level."""
+        with lines:
+            for line in lines:
+                if problem := PROBLEM.match(line):
+                    self._problem = f"; its last error: {problem[1]}"
+                if NOTICE.match(line):
+                    sys.stdout.write(line)
+                    sys.stdout.flush()
+                else:
+                    log.debug("repmgrd: %s", line.rstrip())
 
     def stop(self) -> None:
         """Stop repmgrd. Do this before stopping PostgreSQL, or repmgrd would treat the shutdown as a failure."""

@@ -1,7 +1,9 @@
-"""Tests that a promotion depends neither on repmgr's login nor on its metadata."""
+"""Tests that a promotion depends neither on repmgr's login nor on its metadata, and what repmgr adds to the log."""
 
 from __future__ import annotations
 
+import os
+import threading
 from typing import Any
 
 import pytest
@@ -59,3 +61,26 @@ def test_pg_ctl_is_not_used_if_repmgr_succeeds(settings: Settings, monkeypatch: 
     monkeypatch.setattr(repmgr, "_repmgr", obey)
     run(settings, standby, monkeypatch)
     assert (standby.primary, standby.commands) == (True, [])
+
+
+def test_the_log_has_repmgrs_notices_and_reasons_but_no_connection_strings(
+    settings, monkeypatch, tmp_path, capsys
+):
+    notice = '[2026-11-24 03:26:46] [NOTICE] promotion candidate is "postgres-1" (ID: 1001)\n'
+    output = (
+        f'{notice}[2026-11-24 03:26:46] [WARNING] unable to ping "host=a user=repmgr"\n'
+        'ERROR: connection to database failed\nconnection to server at "a" failed: FATAL:  no such role\n'
+        "DETAIL: attempted to connect using:\n  user=repmgr host=a\n"
+    )
+    for name in ("repmgr", "repmgrd"):
+        (tmp_path / name).write_text(f"#!/bin/sh\nprintf '{output}' >&2; exit 6")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    with pytest.raises(CommandFailed, match=r"exit code 6: connection to database failed \| no such role$"):
+        repmgr._repmgr(settings, "standby", "register")
+    daemon = repmgr.Repmgrd(settings)
+    daemon.keep()
+    for reader in (one for one in threading.enumerate() if one.name == "repmgrd"):
+        reader.join(10)
+    daemon.stop()
+    assert capsys.readouterr().out == notice
