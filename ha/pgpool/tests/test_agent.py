@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from ha.base.periodic import PeriodicTask
 from ha.base.settings import Secrets
 from ha.pgpool import agent as agent_module
 from ha.pgpool.agent import Agent
@@ -65,8 +66,11 @@ def test_a_password_change_reloads_pgpool_without_a_restart(
 
 
 def test_a_terminating_pooler_keeps_serving_while_it_is_unready(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
+    start = PeriodicTask.start
+    # A task that outlived this test would run into a later simulation, which forbids access to files.
+    monkeypatch.setattr(PeriodicTask, "start", lambda task: (request.addfinalizer(task.stop), start(task)))
     rounds, stop = Rounds(monkeypatch, tmp_path), threading.Event()
     pool, seen = rounds.agent.pool, list[tuple[bool, bool]]()
     monkeypatch.setattr(agent_module, "DRAIN_S", 0.05)
