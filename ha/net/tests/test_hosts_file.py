@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import dns.exception
 import dns.message
@@ -19,6 +20,7 @@ from ha.base.settings import Member
 from ha.net.hosts_file import (
     ABSENT,
     SIZE,
+    SLOW_S,
     Hosts,
     LookupResult,
     Names,
@@ -99,10 +101,11 @@ class Dns:
     def __init__(self) -> None:
         self.addresses = {"postgres-0.x": "10.0.0.2", "postgres-1.x": "10.0.0.3"}
         self.hangs: set[str] = set()
-        self.ended = threading.Event()
+        self.is_hanging, self.ended = threading.Event(), threading.Event()
 
     def __call__(self, host: str, patience_s: float) -> str:
         if host in self.hangs:
+            self.is_hanging.set()
             self.ended.wait(10)
         return self.addresses[host]
 
@@ -114,7 +117,7 @@ def servers() -> Iterator[Dns]:
     made.ended.set()
 
 
-def test_a_hung_lookup_marks_dns_as_failing_and_blocks_no_other(servers: Dns) -> None:
+def test_a_hung_lookup_marks_dns_as_failing_and_blocks_no_other(servers, monkeypatch):
     servers.hangs = {"postgres-1.x"}
     changed: list[float] = []
     names = Names(MEMBERS, lambda: changed.append(time.monotonic()), question=servers)
@@ -123,7 +126,10 @@ def test_a_hung_lookup_marks_dns_as_failing_and_blocks_no_other(servers: Dns) ->
     assert time.monotonic() - began < 3
     assert names.of("postgres-0").address == "10.0.0.2"
     assert len(changed) == 1, "the answer of the one was told at once"
-    time.sleep(0.1)
+    assert servers.is_hanging.wait(10)
+    asked_at = names.of("postgres-1").began
+    assert asked_at is not None
+    monkeypatch.setattr("ha.net.hosts_file.time", SimpleNamespace(monotonic=lambda: asked_at + SLOW_S + 0.01))
     assert names.dns_is_failing
     names.stop()
 
