@@ -51,8 +51,11 @@ USER = " user=([^ ]+)"
 HOST = "host=([^ ]+)"
 PROBLEM = re.compile(r"^(?:\[.*?\] )?\[?ERROR[]:] (.*)", re.MULTILINE)
 """An error message of repmgr or repmgrd, without the lines that follow it, which have connection strings."""
-NOTICE = re.compile(r"\[.*?\] \[(NOTICE|WARNING|ALERT|CRIT|EMERG)\] (?!.*host=)")
-"""repmgrd's decisions and their reasons. Its errors are failed connections, which every failover causes."""
+REASON = re.compile(r"(?:(?:FATAL:|failed:(?! +FATAL:)) +|^(?=could not translate ))(.*)", re.MULTILINE)
+"""Why libpq could not connect, which repmgr prints in the lines after its error message."""
+NEXT_MESSAGE = re.compile(r"\[.*?\] \[(?!DETAIL)")
+NOTICE = re.compile(r"(\[.*?\] \[(NOTICE|WARNING|ALERT|CRIT|EMERG)\]|ha \w+:) (?!.*host=)")
+"""repmgrd's decisions and its hooks' answers. Its errors are failed connections, which every failover causes."""
 
 
 def _repmgr(settings: Settings, *words: str, config: str = "repmgr.conf", **env: str) -> str:
@@ -68,8 +71,8 @@ def _repmgr(settings: Settings, *words: str, config: str = "repmgr.conf", **env:
 
 
 def _problems(output: str) -> str:
-    """Return repmgr's error messages, and PostgreSQL's reason if it has refused a login."""
-    found = [*PROBLEM.findall(output), *re.findall(r"(?:FATAL:|failed:(?! +FATAL:)) +(.*)", output)]
+    """Return repmgr's error messages, and the reason if a connection has failed."""
+    found = [*PROBLEM.findall(output), *REASON.findall(output)]
     return "\n".join(dict.fromkeys(found)) or output
 
 
@@ -224,10 +227,15 @@ class Repmgrd(Child):
 
     def _forward(self, lines: IO[str]) -> None:
         """Copy repmgrd's decisions to stdout, and log the rest of its output at the debug level."""
+        is_error = False
         with lines:
             for line in lines:
                 if problem := PROBLEM.match(line):
-                    self._problem = f"; its last error: {problem[1]}"
+                    self._problem, is_error = f"; its last error: {problem[1]}", True
+                elif NEXT_MESSAGE.match(line):
+                    is_error = False
+                elif is_error and (reason := REASON.search(line)):
+                    self._problem += f" | {reason[1]}"
                 if NOTICE.match(line):
                     sys.stdout.write(line)
                     sys.stdout.flush()

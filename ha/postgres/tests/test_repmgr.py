@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import threading
 from typing import Any
 
@@ -66,21 +67,25 @@ def test_pg_ctl_is_not_used_if_repmgr_succeeds(settings: Settings, monkeypatch: 
 def test_the_log_has_repmgrs_notices_and_reasons_but_no_connection_strings(
     settings, monkeypatch, tmp_path, capsys
 ):
-    notice = '[2026-11-24 03:26:46] [NOTICE] promotion candidate is "postgres-1" (ID: 1001)\n'
+    notice = (
+        '[2026-11-24 03:26:46] [NOTICE] promotion candidate is "postgres-1" (ID: 1001)\nha promote: refused\n'
+    )
     output = (
         f'{notice}[2026-11-24 03:26:46] [WARNING] unable to ping "host=a user=repmgr"\n'
         'ERROR: connection to database failed\nconnection to server at "a" failed: FATAL:  no such role\n'
+        'could not translate host name "b" to address\n'
         "DETAIL: attempted to connect using:\n  user=repmgr host=a\n"
     )
     for name in ("repmgr", "repmgrd"):
         (tmp_path / name).write_text(f"#!/bin/sh\nprintf '{output}' >&2; exit 6")
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    with pytest.raises(CommandFailed, match=r"exit code 6: connection to database failed \| no such role$"):
+    why = 'connection to database failed | no such role | could not translate host name "b" to address'
+    with pytest.raises(CommandFailed, match=re.escape(f"exit code 6: {why}") + "$"):
         repmgr._repmgr(settings, "standby", "register")
     daemon = repmgr.Repmgrd(settings)
     daemon.keep()
     for reader in (one for one in threading.enumerate() if one.name == "repmgrd"):
         reader.join(10)
     daemon.stop()
-    assert capsys.readouterr().out == notice
+    assert (capsys.readouterr().out, daemon._problem) == (notice, f"; its last error: {why}")
