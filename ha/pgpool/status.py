@@ -201,6 +201,7 @@ class PoolFacts:
             f"{truth.name} is primary of epoch {truth.epoch}" if truth else "no primary answers",
             f"pgpool {writes if self.view else 'has not reported its backends'}",
             f"no answer from {silent}" if silent else "",
+            *(f"{node.name} refuses the agent's login" for node in self.nodes if node.refuses or node.full),
             f"pgpool does not use {detached}" if detached else "",
             "DNS lookups fail" if self.doubt else "",
             "all connection slots are in use" if self.full else "",

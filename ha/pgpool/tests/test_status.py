@@ -78,3 +78,4 @@ def test_the_log_line_names_the_primary_and_what_is_out_of_order():
     assert PoolFacts(view, (primary("a", 2, 4), SILENT)).describe() == (
         "a is primary of epoch 4; pgpool sends writes to b; no answer from c; pgpool does not use c"
     )
+    assert "a refuses the agent's login" in PoolFacts(view, (Node("a", error="x", refuses=True),)).describe()
