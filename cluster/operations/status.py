@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from typing import Any
 
 from rich.console import Console
 
@@ -13,7 +14,16 @@ from cluster.operations.installation import STATEFUL_SET, Installation
 from cluster.shell import Shell, as_step_failure
 from kube_flask.typed import typed
 
-__all__ = ["ha_status", "is_sound", "is_standby_site", "paragraph", "problems", "show", "start_problems"]
+__all__ = [
+    "ha_status",
+    "is_sound",
+    "is_standby_site",
+    "paragraph",
+    "problems",
+    "show",
+    "site_state",
+    "start_problems",
+]
 
 HA_STATUS_S = 20
 
@@ -61,7 +71,12 @@ def is_standby_site(kubectl: Kubectl, selector: str) -> bool:
     """Return whether the selected pods are a standby site, whose poolers and applications are never ready."""
     # `ha site` fails without the setting `site`, and in releases that have no sites.
     output, has_site = _ha(kubectl, selector, "site", "status")
-    return has_site and json.loads(output)["phase"] == "standby"
+    return has_site and site_state(output).get("phase") == "standby"
+
+
+def site_state(output: str) -> dict[str, Any]:
+    """Return the JSON that `ha site` has printed, or {}. Older releases print their log lines beside it."""
+    return next((dict(json.loads(line)) for line in output.splitlines() if line.startswith("{")), {})
 
 
 def is_sound(found: list[Problem]) -> bool:

@@ -10,6 +10,7 @@ from typing import Any
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import contexts
 from cluster.operations.installation import CONFIG_MAP, STATEFUL_SET, Installation, installation_of
+from cluster.operations.status import site_state
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
@@ -75,7 +76,7 @@ class Site:
     def state(self, shell: Shell, *, with_archive: bool = False) -> State:
         """Return the site's state. If no pod reports it, the phase is `unreachable`."""
         try:
-            found = json.loads(
+            found = site_state(
                 self._ha(shell, *(("archive", ARCHIVE_S) if with_archive else ("status", STATUS_S)))
             )
         except StepFailed as failure:

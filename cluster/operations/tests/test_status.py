@@ -10,6 +10,7 @@ from cluster.operations.status import is_standby_site
     ("ha_site_status", "expected"),
     [
         ("""echo '{"phase": "standby"}'""", True),
+        ("""echo 'WARNING ha.net: 403 {}'; echo '{"phase": "standby"}'""", True),
         ("""echo '{"phase": "activating"}'""", False),
         ("echo \"invalid choice: 'site'\" >&2; exit 2", False),
     ],
