@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from ha.base.logs import choose_log_level, log_to_stdout
+from ha.base.logs import choose_log_level, log_to
 from ha.base.settings import Settings, SettingsError
 
 __all__ = ["main"]
@@ -156,7 +156,8 @@ def _add_internal_commands(commands: Subparsers) -> None:
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Invalid settings give a one-line error message and exit code 2."""
     args = _parser().parse_args(argv)
-    log_to_stdout()
+    prints_json = args.command == "site" or getattr(args, "json", False)
+    log_to(sys.stderr if prints_json else sys.stdout)
     if args.command in ("node", "pool"):
         choose_log_level()
     try:

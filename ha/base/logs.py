@@ -8,15 +8,17 @@ from __future__ import annotations
 import logging
 import math
 import os
-import sys
 import time
+from typing import TextIO
 
-__all__ = ["FailureLog", "choose_log_level", "failure_level", "log_to_stdout", "one_line"]
+__all__ = ["Crashes", "FailureLog", "choose_log_level", "failure_level", "log_to", "one_line"]
 
 LEVEL = "HA_LOG_LEVEL"
 FAILURES_IN_A_ROW = 5
 """A PostgreSQL that does not start is recloned after four failures, so only the fifth needs an operator."""
 REPEAT_S, LASTING_S = 60.0, 120.0
+SERIES_S = 600.0
+"""Crashes that are at most this far apart count as in a row."""
 CANNOT_CONNECT_NOW = "the database system is "
 """How PostgreSQL's refusal of a login begins while it starts, recovers or shuts down (SQLSTATE 57P03)."""
 
@@ -28,9 +30,9 @@ class _OneLineFormatter(logging.Formatter):
         return one_line(super().formatMessage(record))
 
 
-def log_to_stdout() -> None:
-    """Send log lines to stdout, where Kubernetes collects them. Each entry point calls this once."""
-    handler = logging.StreamHandler(sys.stdout)
+def log_to(stream: TextIO) -> None:
+    """Send log lines to this stream. Each entry point calls this once."""
+    handler = logging.StreamHandler(stream)
     handler.setFormatter(_OneLineFormatter("%(asctime)s %(levelname)s %(name)s %(message)s"))
     logging.basicConfig(level=logging.INFO, handlers=[handler])
 
@@ -54,6 +56,18 @@ def failure_level(in_a_row: int) -> int:
     return logging.ERROR if in_a_row >= FAILURES_IN_A_ROW else logging.WARNING
 
 
+class Crashes:
+    """Counts a program's crashes in a row. The restart back-off does not: it forgets them after a run of seconds."""
+
+    def __init__(self) -> None:
+        self._count, self._at = 0, -math.inf
+
+    def level(self, now: float) -> int:
+        """Count a crash, and return the level at which to log it."""
+        self._count, self._at = 1 if now - self._at > SERIES_S else self._count + 1, now
+        return failure_level(self._count)
+
+
 class FailureLog:
     """Logs the failures of a loop that retries quickly: each one once a minute, and as an ERROR once they last."""
 
@@ -62,15 +76,18 @@ class FailureLog:
         self._since = self._failed_at = self._logged_at = -math.inf
         self._logged: tuple[int, str] | None = None
 
+    def succeeded(self) -> None:
+        """Note a success, after which the next failure is a new one."""
+        self._failed_at = -math.inf
+
     def report(self, what: str, error: Exception) -> None:
-        """Log `what: error`. A PostgreSQL that is only starting or stopping is no reason for a warning."""
+        """Log `what: error`. A PostgreSQL that is starting or stopping is no reason for a warning, until that lasts."""
         now, line = time.monotonic(), f"{what}: {str(error).strip()}"
-        is_expected = CANNOT_CONNECT_NOW in line
-        if is_expected or now - self._failed_at > REPEAT_S:
+        if now - self._failed_at > REPEAT_S:
             self._since = now
         self._failed_at = now
-        is_lasting = now - self._since >= LASTING_S
-        level = logging.INFO if is_expected else logging.ERROR if is_lasting else logging.WARNING
+        is_lasting, is_expected = now - self._since >= LASTING_S, CANNOT_CONNECT_NOW in line
+        level = logging.ERROR if is_lasting else logging.INFO if is_expected else logging.WARNING
         if (level, line) == self._logged and now - self._logged_at < REPEAT_S:
             level = logging.DEBUG
         else:

@@ -7,6 +7,7 @@ import math
 import random
 import threading
 import time
+from collections import defaultdict
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
@@ -15,7 +16,7 @@ import psycopg2
 
 from ha.backup.pgbackrest import failed
 from ha.base import timeouts
-from ha.base.logs import FailureLog, failure_level, one_line
+from ha.base.logs import Crashes, FailureLog, one_line
 from ha.base.process import STABLE_S, restart_in_s
 from ha.base.settings import SettingsError
 from ha.decider import action as do
@@ -64,7 +65,8 @@ class Executor:
         self.operation: State | None = None
         """The one slot for a long operation."""
         self.attempts: dict[object, Attempt] = {}
-        self.failures = FailureLog(log)
+        self._failures = defaultdict[object, FailureLog](lambda: FailureLog(log))
+        self._crashes = Crashes()
         self.exits = Exits()
         self.is_finished = False
         self._error: tuple[object, str] = (None, "")
@@ -118,8 +120,10 @@ class Executor:
         except FAILURES as error:
             result = Reply(False, str(error).strip())
             name = action.name if isinstance(action, Step) else type(action).__name__
-            self.failures.report(f"will retry the action {name}", error)
+            self._failures[kind_of(action)].report(f"will retry the action {name}", error)
             self._error = kind_of(action), one_line(error)
+        else:
+            self._failures[kind_of(action)].succeeded()
         finally:
             if result is not None:
                 self._record(kind_of(action), succeeded=result.succeeded)
@@ -222,8 +226,7 @@ class Executor:
         """Log the exit, and delay the next start. On a full volume, release the space that is kept for this case."""
         instance = self._instance
         code = instance.server.forget()
-        was_stable = time.monotonic() - self._started_at > STABLE_S
-        level = failure_level(0 if was_stable else self.exits.failed_starts + 1)
+        level = self._crashes.level(time.monotonic())
         log.log(level, "decision report crash: postgres exited unexpectedly with code %s", code)
         instance.actions.ended()
         instance.once.last = f"PostgreSQL exited unexpectedly with code {code}"

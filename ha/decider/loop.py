@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 
+from ha.base.logs import FailureLog
 from ha.base.timeouts import CANDIDACY_S, TICK_S
 from ha.corruption.repair_decision import describe
 from ha.decider.act import FAILURES, Executor
@@ -31,6 +32,7 @@ class Decider:
     def __init__(self, instance: Instance, site: Site | None = None) -> None:
         self._instance = instance
         self._executor = Executor(instance, site)
+        self._failures = FailureLog(log)
         self._observer = Observer(instance, self._executor, site)
         self._last: object = None
         self._shrunk = LogOnce()
@@ -67,8 +69,10 @@ class Decider:
         try:
             action = self._decide_and_act()
         except FAILURES as error:
-            self._executor.failures.report("will retry in the next tick", error)
+            self._failures.report("will retry in the next tick", error)
             action = Wait()
+        else:
+            self._failures.succeeded()
         if not self._instance.pace.is_calm:
             self._instance.feed.publish()
         last, self._last = self._last, (kind_of(action), self.state)

@@ -16,7 +16,7 @@ import sys
 import time
 from collections.abc import Callable
 
-from ha.base.logs import log_to_stdout
+from ha.base.logs import log_to
 from ha.base.process import IMMEDIATE_STOP_S, Child, process, send
 
 __all__ = ["BEAT_S", "NO_PID", "MissedBeats", "Watchdog", "main"]
@@ -124,5 +124,5 @@ def main(pipe: int, timeout_s: float) -> None:
 
 
 if __name__ == "__main__":
-    log_to_stdout()
+    log_to(sys.stdout)
     main(int(sys.argv[1]), float(sys.argv[2]))

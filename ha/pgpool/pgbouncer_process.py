@@ -21,7 +21,7 @@ import psycopg2.extensions
 
 from ha.base import twin_logins
 from ha.base.atomic_file import put
-from ha.base.logs import failure_level
+from ha.base.logs import Crashes
 from ha.base.process import Child, Restarts, process
 from ha.base.settings import Pooled, Secrets, Settings
 from ha.base.template import fill
@@ -156,7 +156,7 @@ class Pgbouncer(Child):
         self._is_shrunk = False
         self._wait_s = WAIT_S
         self.redirects = Redirects()
-        self._restarts = Restarts()
+        self._restarts, self._crashes = Restarts(), Crashes()
         self._max_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         self._lookup_role, self._lookups = LookupRole(settings), LOOKUPS
         self.limiter = Limiter(
@@ -167,7 +167,7 @@ class Pgbouncer(Child):
         """Start PgBouncer for the primary at this address, unless it is in the back-off after repeated crashes."""
         if self._child is not None:
             self._restarts.ended(now)
-            log.log(failure_level(self._restarts.deaths), "PgBouncer exited unexpectedly (%s)", self.forget())
+            log.log(self._crashes.level(now), "PgBouncer exited unexpectedly (%s)", self.forget())
         if now < self._restarts.not_before:
             return
         self._lookup_role.test(address)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import IO
 
-from ha.base.logs import failure_level
+from ha.base.logs import Crashes
 from ha.base.process import Child, CommandFailed, Heartbeat, Restarts, processes, run, send
 from ha.base.settings import Settings
 from ha.base.terminations import Reason, record
@@ -83,7 +83,7 @@ class Pgpool(Child):
         self._run = run
         self._sockets = (f".s.PGSQL.{settings.port}", f".s.PGSQL.{settings.pgpool.pcp_port}")
         self._command = [program, "-n", "-f", "pgpool.conf", "-a", "pool_hba.conf", "-F", "pcp.conf"]
-        self._restarts = Restarts()
+        self._restarts, self._crashes = Restarts(), Crashes()
         self._complete = self._is_reload_pending = False
         self.refused = 0
         """The number of clients refused for lack of a connection slot since this agent started."""
@@ -210,7 +210,7 @@ class Pgpool(Child):
 
     def _clean_up(self, child: subprocess.Popen[bytes], now: float) -> None:
         pause_s = self._restarts.ended(now)
-        level = failure_level(self._restarts.deaths)
+        level = self._crashes.level(now)
         log.log(level, "pgpool exited unexpectedly (%s), restarting in %.1f s", child.returncode, pause_s)
         _clean_up_group(child.pid)
         self._child = None

@@ -1,9 +1,12 @@
 import logging
+from itertools import count
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from ha.base import logs
+from ha.base.periodic import PeriodicTask
 
 STARTING = 'connection to server on socket "/run" failed:\n\tFATAL:  the database system is starting up\n'
 
@@ -11,7 +14,7 @@ STARTING = 'connection to server on socket "/run" failed:\n\tFATAL:  the databas
 @pytest.mark.parametrize(
     ("error", "times", "levels"),
     [
-        (STARTING, range(0, 150, 10), "INFO INFO INFO"),
+        (STARTING, range(0, 150, 10), "INFO INFO ERROR"),
         ("100% full", range(0, 150, 10), "WARNING WARNING ERROR"),
         ("100% full", (0, 1, 500, 1000), "WARNING WARNING WARNING"),
     ],
@@ -23,6 +26,19 @@ def test_only_a_lasting_failure_is_an_error(error, times, levels, caplog, monkey
     for _ in times:
         failures.report("will retry", OSError(error))
     assert [record.levelname for record in caplog.records] == levels.split()
+
+
+def test_a_success_between_failures_keeps_them_from_lasting(caplog, monkeypatch):
+    monkeypatch.setattr(logs, "time", SimpleNamespace(monotonic=count(0, 50).__next__))
+    task = PeriodicTask("test", 1, Mock(side_effect=[OSError("down"), None] * 5))
+    for _ in range(10):
+        task.once()
+    assert {record.levelname for record in caplog.records} == {"WARNING"}
+
+
+def test_the_fifth_crash_of_a_series_is_an_error_however_long_each_run_was():
+    levels = map(logs.Crashes().level, (0, 40, 80, 120, 160, 1000))
+    assert list(levels) == [*[logging.WARNING] * 4, logging.ERROR, logging.WARNING]
 
 
 @pytest.mark.parametrize(("value", "level", "lines"), [("DEBUG", 10, 0), ("", 20, 0), ("loud", 20, 1)])
