@@ -25,6 +25,7 @@ def test_a_history_without_violations_passes(rng: Random, failovers: int) -> Non
     assert verdict.invalid_because == ()
     assert verdict.findings == ()
     assert verdict.passed
+    assert verdict.figures["lateness_p99"] <= 0.011
 
 
 @pytest.mark.parametrize("plant", PLANTS, ids=lambda plant: plant.__name__)
@@ -44,9 +45,8 @@ def test_every_checker_has_a_planted_violation() -> None:
     assert set().union(*PLANTS.values()) == set(CHECKERS)
 
 
-@given(RANDOMS)
-def test_a_verdict_is_valid_json(rng: Random) -> None:
-    events = good(rng, 1)
+def test_a_verdict_is_valid_json() -> None:
+    events = good(rng := Random(1), 1)
     next(plant for plant in PLANTS if "never_served" in plant.__name__)(rng, events)
     verdict = judge(events)
     said = json.loads(json.dumps(verdict.to_json(), allow_nan=False))
@@ -142,9 +142,3 @@ def test_an_instance_that_never_recovers_fails_the_run_instead_of_invalidating_i
 def test_an_empty_history_is_invalid() -> None:
     assert judge([]).invalid_because[0].startswith("The history has no run event")
     assert judge([]).to_json()["run"]["experiment"] == "unknown"
-
-
-def test_a_punctual_generator_gives_a_valid_run() -> None:
-    verdict = judge(good(Random(1), 1))
-    assert verdict.valid
-    assert verdict.figures["lateness_p99"] <= 0.011

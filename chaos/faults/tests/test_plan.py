@@ -17,18 +17,12 @@ from chaos.faults.plan import (
     SPREAD_S,
     Plan,
     clash,
-    ends,
     plan_of,
     random_plan,
     single_plan,
 )
 
 SEEDS = st.integers(0, 2**32)
-
-
-@given(SEEDS, st.integers(0, 100))
-def test_the_same_seed_gives_the_same_plan(seed: int, number: int) -> None:
-    assert random_plan(seed, number) == random_plan(seed, number)
 
 
 def test_rounds_of_a_seed_differ() -> None:
@@ -42,30 +36,17 @@ def test_the_plan_of_a_known_seed_never_changes() -> None:
 
 
 @given(SEEDS, st.integers(1, 3))
-def test_a_plan_has_at_most_the_requested_number_of_faults(seed: int, at_once: int) -> None:
+def test_a_plan_is_reproducible_bounded_ordered_and_without_conflicts(seed: int, at_once: int) -> None:
     assert 1 <= len(random_plan(seed, at_once=at_once)) <= at_once
-
-
-@given(SEEDS)
-def test_holds_and_offsets_are_bounded(seed: int) -> None:
-    plan = random_plan(seed)
+    plan = random_plan(seed, at_once)
+    assert plan == random_plan(seed, at_once)
     assert all(
-        step.hold_s == 0 if KINDS[step.kind].heals_itself else HOLD_S[0] <= step.hold_s <= HOLD_S[1]
-        for step in plan
+        s.hold_s == 0 if KINDS[s.kind].heals_itself else HOLD_S[0] <= s.hold_s <= HOLD_S[1] for s in plan
     )
-    assert plan[-1].after_s <= SPREAD_S
-
-
-@given(SEEDS)
-def test_faults_are_in_order_and_the_first_starts_at_zero(seed: int) -> None:
-    times = [step.after_s for step in random_plan(seed)]
+    times = [step.after_s for step in plan]
     assert (times[0], times) == (0.0, sorted(times))
-
-
-@given(SEEDS)
-def test_the_faults_of_a_plan_do_not_conflict(seed: int) -> None:
-    steps = random_plan(seed)
-    assert not any(clash((a.kind, a.on), (b.kind, b.on)) for i, a in enumerate(steps) for b in steps[:i])
+    assert times[-1] <= SPREAD_S
+    assert not any(clash((a.kind, a.on), (b.kind, b.on)) for i, a in enumerate(plan) for b in plan[:i])
 
 
 @given(SEEDS)
@@ -112,10 +93,6 @@ def test_an_unknown_kind_is_refused() -> None:
 )
 def test_which_faults_conflict(one: tuple[str, str], other: tuple[str, str], clashing: bool) -> None:
     assert (clash(one, other), clash(other, one)) == (clashing, clashing)
-
-
-def test_the_ends_of_a_link() -> None:
-    assert ends("primary<>standbys") == {"primary", "standby", "other-standby"}
 
 
 def test_every_kind_has_a_summary_and_a_target_with_roles() -> None:

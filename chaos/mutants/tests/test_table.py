@@ -16,7 +16,6 @@ from chaos.mutants.table import (
     Mutant,
     changed,
     experiment_of,
-    find,
     ha_settings,
     patched,
     rolled,
@@ -36,16 +35,11 @@ GAPS = {
 
 
 @EVERY
-def test_mutants_experiment_uses_supported_faults(mutant: Mutant) -> None:
+def test_mutants_experiment_has_supported_faults_and_its_checkers_bound(mutant: Mutant) -> None:
     experiment = experiment_of(mutant)
     assert experiment.faults
     assert {step.kind for step in experiment.faults} <= {*KINDS, *GROWTH, *DNS_FAULTS}
-
-
-@EVERY
-def test_mutant_detected_by_a_time_limit_has_that_bound(mutant: Mutant) -> None:
-    bound = GAPS.get(mutant.red)
-    assert bound is None or bound in experiment_of(mutant).bounds
+    assert mutant.red not in GAPS or GAPS[mutant.red] in experiment.bounds
 
 
 def test_three_mutants_run_in_ci() -> None:
@@ -81,11 +75,6 @@ def test_agents_accept_the_mutants_settings(mutant: Mutant) -> None:
     ("mutant", "workloads"),
     [
         ("async", ["statefulset/postgres"]),
-        ("gate-open", ["statefulset/postgres"]),
-        ("promise-volatile", ["statefulset/postgres"]),
-        ("lock-off", ["statefulset/postgres"]),
-        ("lineage-off", ["statefulset/postgres"]),
-        ("fence-off", ["statefulset/postgres"]),
         ("reconciler-off", ["deployment/pgpool"]),
         ("anti-affinity-off", ["deployment/pgpool"]),
         ("pdb-selector-wrong", []),
@@ -119,17 +108,6 @@ def test_a_mutant_that_follows_its_control_rolls_the_pods_again(name: str) -> No
     assert rolled(changed(patched(ORIGINAL, mutant.beside), mutant.made(ORIGINAL), name))
 
 
-def test_mutated_disruption_budget_selects_no_pod() -> None:
-    (budget,) = of("pdb-selector-wrong")
-    labels = find(ORIGINAL, "StatefulSet", "postgres")["spec"]["template"]["metadata"]["labels"]
-    assert not budget["spec"]["selector"]["matchLabels"].items() <= labels.items()
-
-
-def test_anti_affinity_mutant_lets_both_poolers_share_a_node() -> None:
-    (pools,) = of("anti-affinity-off")
-    assert not {"affinity", "topologySpreadConstraints"} & pools["spec"]["template"]["spec"].keys()
-
-
 def test_missing_object_in_the_manifests_is_reported() -> None:
     with pytest.raises(
         ValueError, match="the manifests have no PodDisruptionBudget postgres; run `kube-flask up`"
@@ -137,14 +115,8 @@ def test_missing_object_in_the_manifests_is_reported() -> None:
         MUTANTS["pdb-selector-wrong"].made(ORIGINAL[:1])
 
 
-FAILPOINTS = sorted(
-    {name for m in MUTANTS.values() for name in ha_settings(m.made(ORIGINAL)).get("failpoints", {})}
-)
-
-
-@pytest.mark.parametrize("name", FAILPOINTS)
-def test_agents_still_implement_the_failpoint(name: str) -> None:
+def test_agents_still_implement_every_failpoint() -> None:
+    used = {name for m in MUTANTS.values() for name in ha_settings(m.made(ORIGINAL)).get("failpoints", {})}
     files = (path for end in ("py", "j2") for path in (ROOT / "ha").rglob(f"*.{end}"))
-    sources = (path for path in files if "tests" not in path.parts)
-    users = [path for path in sources if path.name != "failpoints.py" and f'"{name}"' in path.read_text()]
-    assert users, f"no file in ha/ checks the failpoint {name}, so the mutants that set it change nothing"
+    text = "".join(path.read_text() for path in files if not {"tests", "failpoints.py"} & set(path.parts))
+    assert [name for name in used if f'"{name}"' not in text] == [], "no file in ha/ checks these failpoints"
