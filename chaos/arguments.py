@@ -135,6 +135,14 @@ def _add_share(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def _add_publish(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--publish",
+        action="store_true",
+        help="record each run in results/results.jsonl, as `make prove` does",
+    )
+
+
 def _add_run(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("experiment", help=f"a .yaml file, or one of {', '.join(sorted([*names(), RESTORE]))}")
@@ -142,7 +150,7 @@ def _add_run(parser: argparse.ArgumentParser) -> None:
         "--repeats",
         type=_count,
         metavar="N",
-        help="run until this release has N valid runs, published ones included (default: run once)",
+        help="run until this code has N valid runs, published ones included (default: run once)",
     )
     add("--hold", type=_positive, metavar="S", help="override the seconds until each fault is healed")
     add("--bound", type=_positive, metavar="S", help="override the longest allowed downtime, in seconds")
@@ -152,6 +160,7 @@ def _add_run(parser: argparse.ArgumentParser) -> None:
         help="override the background load that is running when the first fault is injected",
     )
     add("--load-mb", type=_count, metavar="MB", help="override the table size of a bulk load")
+    _add_publish(parser)
     _add_share(parser)
 
 
@@ -193,6 +202,7 @@ def _add_soak(parser: argparse.ArgumentParser) -> None:
         help="one fault per round, every kind equally often; each round starts when the cluster is healthy",
     )
     add("--stop", action="store_true", help="stop at the first round that does not pass")
+    _add_publish(parser)
     _add_share(parser)
 
 
@@ -282,7 +292,7 @@ def _add_bench(parser: argparse.ArgumentParser) -> None:
     add(
         "--publish",
         action="store_true",
-        help="also add the runs to results/bench.jsonl, and regenerate the manual's and the README's results",
+        help="also add each run to results/bench.jsonl, and regenerate the manual's and the README's results",
     )
 
 

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -41,7 +42,7 @@ class Campaign:
     lines: Path
     """The results file that each run is appended to."""
     published: Path | None = None
-    """The committed results file. Its runs count towards the series too, but it is never written here."""
+    """Another results file, whose runs count towards the series too. It is never written here."""
 
     @property
     def folder(self) -> Path:
@@ -55,11 +56,16 @@ class Campaign:
         runs = unique([*(lines(self.published) if self.published else ()), *lines(self.lines)])
         return [run for run in runs if run.series == self.series and run.valid]
 
-    def save(self, path: Path, verdict: Verdict) -> None:
+    def save(self, path: Path, verdict: Verdict, seconds: float | None = None) -> None:
         """Write the verdict next to its history, and add the run to the results file so that the series counts it."""
         raw = verdict.to_json()
         verdict_path(path).write_text(json.dumps(raw, indent=2) + "\n")
-        add([of_verdict(raw, path)], self.lines)
+        add([replace(of_verdict(raw, path), seconds=seconds)], self.lines)
+
+    def save_unfinished(self, path: Path, why: str, seed: int | None = None) -> None:
+        """Record a run that has no verdict as invalid, so that it stays visible."""
+        now = datetime.now(UTC).isoformat(timespec="seconds")
+        add([Result(self.series, path.stem, now, 0, False, (why,), (), {}, seed=seed)], self.lines)
 
     def repeat(
         self, run_once: Callable[[Path], Verdict], repeats: int | None
@@ -71,7 +77,11 @@ class Campaign:
         invalid = 0
         while repeats is None or len(self.finished()) < repeats:
             path = new_history(self.folder)
-            verdict = run_once(path)
+            try:
+                verdict = run_once(path)
+            except RunError as error:
+                self.save_unfinished(path, str(error))
+                raise
             self.save(path, verdict)
             yield path, verdict
             invalid = 0 if verdict.valid else invalid + 1
@@ -119,10 +129,11 @@ def rounds(
         path = new_history(campaign.folder)
         summary = ", ".join(f"{step.kind} on {step.on}" for step in steps)
         progress.step(f"round {number}: {summary}")
-        this = experiment.with_faults(steps)
+        this, began = experiment.with_faults(steps), time.monotonic()
         try:
             verdict = run_experiment(target, this, path, 1000 * seed + number, progress)
         except RunError as error:
+            campaign.save_unfinished(path, str(error), 1000 * seed + number)
             yield Round(number, steps, path, None, str(error))
             failed += 1
             if failed == MAX_CONSECUTIVE_INVALID:
@@ -132,7 +143,7 @@ def rounds(
             progress.note("\n".join(target.heal()))
         else:
             failed = 0
-            campaign.save(path, verdict)
+            campaign.save(path, verdict, round(time.monotonic() - began, 1))
             yield Round(number, steps, path, verdict)
 
 

@@ -140,10 +140,12 @@ def _target(context: CommandContext, args: argparse.Namespace) -> Target:
         from chaos.targets.gke.gke_target import open_gke
 
         return open_gke(args, say)
+    from chaos.code_hash import deployed_code
     from chaos.targets.clients import role_of
     from chaos.targets.kind import KindTarget
 
-    return KindTarget(settings.cluster, role_of(args.user, args.database, args.secret))
+    code = "" if args.command == "heal" else deployed_code(settings.cluster, say)
+    return KindTarget(settings.cluster, role_of(args.user, args.database, args.secret), code)
 
 
 def _named_for_role(experiment: Experiment, args: argparse.Namespace) -> Experiment:
@@ -198,6 +200,8 @@ def _run(context: CommandContext, args: argparse.Namespace) -> int:
     if args.experiment == RESTORE:
         from chaos.restore_experiment import run_once
 
+        if args.publish:
+            raise SettingsError(f"`run {RESTORE}` has no series of results; leave out --publish.")
         if args.load or args.load_mb:
             raise SettingsError(f"`run {RESTORE}` has no load; leave out --load{'' if args.load else '-mb'}.")
         return context.show(*run_once(_target(context, args), context.settings, args, context.progress))
@@ -230,10 +234,18 @@ def _replay(context: CommandContext, args: argparse.Namespace) -> int:
     return _campaign(context, args, load(BASE).with_faults(steps, "replay"), None)
 
 
-def _campaign_of(settings: Settings, target: Target, experiment: Experiment) -> Campaign:
-    """Return the campaign that records an experiment's runs below build/."""
+def _campaign_of(
+    settings: Settings, target: Target, experiment: Experiment, args: argparse.Namespace
+) -> Campaign:
+    """Return the campaign that records an experiment's runs below build/, or with --publish in results/."""
     series = series_of(described(target, experiment))
-    return Campaign(series, settings.build, settings.results, settings.published)
+    if not getattr(args, "publish", False):
+        return Campaign(series, settings.build, settings.results, settings.published)
+    if not series.code:
+        raise SettingsError(
+            "--publish needs the cluster of a plain `make up` of this checkout; run that first."
+        )
+    return Campaign(series, settings.build, settings.published)
 
 
 def _campaign(
@@ -250,7 +262,7 @@ def _campaign(
         with _target(context, args) as target:
             check(target, experiment)
             experiment = served(target, experiment, context.progress)
-            campaign = _campaign_of(context.settings, target, experiment)
+            campaign = _campaign_of(context.settings, target, experiment, args)
             once = partial(run_experiment, target, experiment, progress=context.progress)
             with _disks(target, experiment, context.progress):
                 for path, verdict in campaign.repeat(once, repeats):
@@ -289,7 +301,7 @@ def _soak(context: CommandContext, args: argparse.Namespace) -> int:
             known, plan = target.fault_kinds(), single_plan if args.single else random_plan
             kinds = [kind for kind in KINDS if kind in known]
             faults = ((number, plan(args.seed, number, kinds=kinds)) for number in numbers)
-            campaign = _campaign_of(context.settings, target, base)
+            campaign = _campaign_of(context.settings, target, base, args)
             for one in rounds(target, base, faults, campaign, args.seed, context.progress):
                 ended.append(one)
                 if one.verdict:

@@ -58,6 +58,8 @@ class Run:
     command: str = ""
     """With --dsn: the --inject command."""
     format: int = FORMAT
+    code: str = ""
+    """The code hash (chaos/code_hash.py), if the cluster was checked to run it with default settings."""
 
 
 @dataclass(frozen=True, slots=True)

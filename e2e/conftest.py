@@ -17,6 +17,7 @@ import pytest
 
 from chaos.checkers.judge import judge
 from chaos.clients.open_files import allow_many_connections
+from chaos.code_hash import deployed_code
 from chaos.experiment import SHARE_TESTED, Experiment, load
 from chaos.history import stream
 from chaos.run import Recording, recording
@@ -28,12 +29,14 @@ from cluster.shell import StepFailed
 from e2e.support.evidence import folder_of, save_diagnostics
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import crashes, wait_healthy
-from e2e.support.results import ResultsError, kept, merged, rows, write
+from e2e.support.results import Recorder, ResultsError, kept
 from e2e.support.single_node import as_documented
+from synth.settings import RELEASE
 
 ROOT = Path(__file__).parent.parent
 BUILD = ROOT / "build"
 LOGS = BUILD / "e2e-logs"
+REPORT = BUILD / "e2e-report.json"
 REPORTED_FIGURES = "gap", "rto", "redundancy", "lateness", "steal", "acknowledged"
 """A measurement from a chaos experiment goes into the test report if its name contains one of these words."""
 LATE_FIXTURES = "versions", "recorded", "writers", "held"
@@ -57,7 +60,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--preset", choices=PRESETS, default="kind", help="which kind cluster to test (default: kind)"
     )
     parser.addoption(
-        "--results", type=Path, metavar="FILE", help="also save each test's latest result in this JSON file"
+        "--results",
+        type=Path,
+        metavar="FILE",
+        help="also add each result, with the code hash, to this JSON file",
     )
     parser.addoption(
         "--runs",
@@ -74,6 +80,24 @@ def pytest_configure(config: pytest.Config) -> None:
             kept(path)
         except ResultsError as error:
             pytest.exit(str(error), 1)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtestloop(session: pytest.Session) -> None:
+    """Save each result immediately, because the whole suite takes hours."""
+    config = session.config
+    if config.option.collectonly or not session.items:
+        return
+
+    def version() -> str:
+        target = config.stash.get(TARGET, None)
+        return target.facts().version if target else RELEASE
+
+    REPORT.unlink(missing_ok=True)
+    config.pluginmanager.register(Recorder(REPORT, version), "e2e-report")
+    if path := config.getoption("results"):
+        code = deployed_code(settings_of(config), config.get_terminal_writer().line)
+        config.pluginmanager.register(Recorder(path, version, code), "e2e-results")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -194,7 +218,7 @@ def recorded(request: pytest.FixtureRequest, target: KindTarget, measured: Measu
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Report each failure and save each result immediately, because the whole suite takes hours."""
+    """Report each failure immediately, because the whole suite takes hours."""
     report = yield
     config, reports = item.config, item.config.stash.setdefault(REPORTS, [])
     reports.append(report)
@@ -207,8 +231,6 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         crash = getattr(report.longrepr, "reprcrash", None)
         why = crash.message.splitlines()[0] if crash else report.when
         config.get_terminal_writer().line(f"\n{item.nodeid} failed: {why}")
-    if report.when == "teardown" and target and (path := config.getoption("results")):
-        write(path, merged(kept(path), rows(reports, target.facts().version)))
     return report
 
 
@@ -216,7 +238,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     target, reports = config.stash.get(TARGET, None), config.stash.get(REPORTS, [])
     if target is None or not reports:
         return
-    write(BUILD / "e2e-report.json", merged((), rows(reports, target.facts().version)))
     terminalreporter.section("measured")
     for report in reports:
         if report.when == "call":

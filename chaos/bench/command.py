@@ -14,6 +14,7 @@ from chaos.bench.size import Sized
 from chaos.bench.sql import run_alone
 from chaos.clients.open_files import allow_many_connections
 from chaos.clients.scheduling import prefer_this_process
+from chaos.code_hash import REGENERATE, deployed_code
 from chaos.progress import FOUND, PASSED, Progress
 from chaos.settings import Settings, exclusive_lock
 from chaos.targets.target import TargetError
@@ -40,7 +41,9 @@ def bench(settings: Settings, progress: Progress, args: argparse.Namespace) -> i
     if args.publish:
         progress.note(f"next: review and commit {report.PUBLISHED}, {report.MANUAL} and README.md")
     else:
-        progress.note("next: `kube-flask chaos bench --report --publish` puts these results into the manual")
+        progress.note(
+            f"next: `{REGENERATE}` adds these runs to results/ and the manual, if they have a code hash"
+        )
     return FOUND if any(one.findings for one in shown if one.subject == OURS) else PASSED
 
 
@@ -50,8 +53,12 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
     wait_healthy([ours], progress)
     [base] = ours.control.kube.images("statefulset", "postgres")[:1]
     image = patroni.build_image(cluster, base, progress)
-    setup = Setup(facts.version, facts.profile, base, image.version, records.processor())
-    session = Session(cluster.root / "build" / "bench", setup, command_line(args), progress)
+    code = deployed_code(cluster, progress.note)
+    setup = Setup(facts.version, facts.profile, base, image.version, records.processor(), code)
+    folder, published = cluster.root / "build" / "bench", cluster.root / report.PUBLISHED
+    # Published runs of this code count, also those of another machine.
+    records.add(folder / RECORDS, [one for one in records.read(published) if code and one.setup.code == code])
+    session = Session(folder, setup, command_line(args), progress, published if args.publish else None)
     kubectl, few = Kubectl(cluster.namespaced_kubectl), min(args.runs, FEW_RUNS)
     cases = list(dict.fromkeys(args.faults))
     if {DOWNTIME, OVERHEAD} & set(args.stages) or (RECOVERY in args.stages and args.patroni_runs):

@@ -25,7 +25,8 @@ def measure(platform: Platform, fault: str, folder: Path, progress: Progress) ->
         workloads={WORKLOAD: RATE},
     )
     step = FaultStep(kind=fault, on="primary")
-    return outcome_of(*run_fault(platform, experiment, step, folder, progress))
+    verdict, history, _ = run_fault(platform, experiment, step, folder, progress)
+    return outcome_of(verdict, history)
 
 
 def outcome_of(verdict: Verdict, history: str) -> Outcome:

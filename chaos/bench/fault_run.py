@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from pathlib import Path
 
 from chaos.bench.platforms import Platform
@@ -22,11 +23,12 @@ BEFORE_S = 2.0
 
 def run_fault(
     platform: Platform, experiment: Experiment, fault: FaultStep, folder: Path, progress: Progress
-) -> tuple[Verdict, str]:
-    """Inject a fault, and heal it once its time is up and the clients succeed. Return the verdict and its history.
+) -> tuple[Verdict, str, float]:
+    """Inject a fault, and heal it once its time is up and the clients succeed.
 
-    The clients run until the platform is healthy, so problems that the recovery causes count too. Every fault is healed
-    before this returns or raises. Raises RunError and TargetError.
+    Return the verdict, the history's path below `folder`, and the monotonic time at which the heal began. The clients
+    run until the platform is healthy, so problems that the recovery causes count too. Every fault is healed before this
+    returns or raises. Raises RunError and TargetError.
     """
     path = new_history(folder / experiment.name)
     with recording(platform, experiment, path, progress=progress) as live:
@@ -41,6 +43,7 @@ def run_fault(
             progress.note(str(error))
         # Leaving the block heals the fault, with retries and with Ctrl-C deferred.
         progress.step(f"healing {fault.kind}")
+        healed_at = time.monotonic()
     verdict = judge(stream(path))
     verdict_path(path).write_text(json.dumps(verdict.to_json(), indent=2) + "\n")
-    return verdict, str(path.relative_to(folder))
+    return verdict, str(path.relative_to(folder)), healed_at

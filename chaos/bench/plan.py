@@ -38,11 +38,20 @@ CASES: Mapping[str, Case] = {
     "node-killed": Case(FAULTS["node-killed"], "node-killed", 22),
     **{name: Case(FAULTS[name], name, 15) for name in ("node-drained", "pod-lost", "postmaster-killed")},
 }
+OUTAGE, RETURN_SLOWEST, RETURN_FAILED = "outage.", "return.slowest", "return.failed"
+"""The figures that split a run of the stage `recovery` at the heal. Its figures `recovery.*` span the whole run."""
 APPLICATION_RATE = 4.0
 """New connections, and HTTP requests, per second."""
 RECOVERY, DOWNTIME, OVERHEAD, SIZE = STAGES = ("recovery", "downtime", "overhead", "size")
 DEFAULT_STAGES = (RECOVERY, DOWNTIME, OVERHEAD)
 """The stage `size` needs tens of gigabytes of disk, so it runs only on request."""
+HEADLINE: Mapping[str, tuple[str, ...]] = {
+    RECOVERY: ("node-cut", "standby-node-cut"),
+    DOWNTIME: tuple(FAULTS),
+}
+"""The faults of the README's table, by stage. `make prove` measures these."""
+HEADLINE_RUNS = 10
+"""The fewest valid runs on each platform for a row of that table."""
 SIZE_FAULTS = ("pod-lost", "node-drained")
 GIGABYTES, TABLES = (1, 10), 20_000
 RUNS = 20

@@ -13,14 +13,15 @@ from pathlib import Path
 
 from pydantic.dataclasses import dataclass
 
-from chaos.report.results import ReportError
+from chaos.files import append_atomically
+from chaos.report.results import ReportError, number
 
 CPUINFO = Path("/proc/cpuinfo")
 
 
 @dataclass(frozen=True)
 class Setup:
-    """The conditions of a run. Runs are aggregated only if their conditions are equal, apart from the image."""
+    """The conditions of a run."""
 
     release: str
     profile: str
@@ -28,6 +29,16 @@ class Setup:
     """The image of kube-flask's instances. Its tag changes with the sources."""
     patroni: str
     processor: str
+    code: str = ""
+    """The code hash (chaos/code_hash.py), if the cluster was checked to run it with default settings."""
+
+    @property
+    def series(self) -> str | Setup:
+        """What runs must share to be aggregated.
+
+        A series of one code hash may continue on another machine, because both platforms run there in turn.
+        """
+        return self.code or replace(self, image="")
 
 
 @dataclass(frozen=True)
@@ -57,30 +68,25 @@ def processor() -> str:
 def read(path: Path) -> list[Record]:
     """Return the records of a file, or none if it does not exist. Raises ReportError for a malformed line."""
     records = []
-    for number, line in enumerate(path.read_text().splitlines() if path.exists() else [], start=1):
+    for position, line in enumerate(path.read_text().splitlines() if path.exists() else [], start=1):
         try:
             records.append(Record(**json.loads(line)))
         except (TypeError, ValueError) as error:
             raise ReportError(
-                f"{path}, line {number} is not a benchmark record; remove that line."
+                f"{path}, line {position} is not a benchmark record; remove that line."
             ) from error
     return records
 
 
-def write(path: Path, records: Iterable[Record]) -> None:
-    """Replace the file atomically, so that an interruption leaves no half line."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    draft = path.with_name(f".{path.name}.new")
-    draft.write_text("".join(json.dumps(asdict(record)) + "\n" for record in records))
-    draft.replace(path)
+def add(path: Path, records: Iterable[Record]) -> None:
+    """Append the records that a file does not have yet. Raises ReportError if it is malformed."""
+    known = read(path)
+    if new := [record for record in records if record not in known]:
+        append_atomically(path, "".join(json.dumps(asdict(record)) + "\n" for record in new))
 
 
 def current(records: Sequence[Record]) -> list[Record]:
-    """Keep, for each case, all runs under the conditions of its newest valid run, whichever build they measured."""
-
-    def conditions(record: Record) -> Setup:
-        return replace(record.setup, image="")
-
-    ordered = sorted(records, key=lambda record: record.at)
-    newest = {(one.stage, one.case): conditions(one) for one in ordered if not one.invalid_because}
-    return [one for one in ordered if newest.get((one.stage, one.case)) == conditions(one)]
+    """Keep, for each case, the series of its newest valid run of the newest release."""
+    ordered = sorted(records, key=lambda record: (number(record.setup.release), record.at))
+    newest = {(one.stage, one.case): one.setup.series for one in ordered if not one.invalid_because}
+    return [one for one in ordered if newest.get((one.stage, one.case)) == one.setup.series]

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import math
 import random
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from chaos.bench.fault_run import run_fault
-from chaos.bench.plan import APPLICATION_RATE, CASES, Case
+from chaos.bench.plan import APPLICATION_RATE, CASES, OUTAGE, RETURN_FAILED, RETURN_SLOWEST, Case
 from chaos.bench.platforms import KubeFlask, Platform
 from chaos.bench.session import Outcome, wait_healthy
-from chaos.checkers.recovery import PREFIX
+from chaos.checkers.history_index import HistoryIndex, injections
+from chaos.checkers.recovery import CLIENTS, PREFIX, SLOW_S, recovery_times
 from chaos.checkers.verdict import Verdict
 from chaos.clients.application import CONNECT
+from chaos.events import Operation, Read
 from chaos.experiment import Experiment, FaultStep
 from chaos.faults.name_servers import place_name_server
+from chaos.history import stream
 from chaos.progress import Progress
 
 KEPT = (PREFIX, "until.", "redundancy", "busy_mean", "steal_max", "pace")
@@ -31,7 +36,32 @@ def measure(platform: Platform, name: str, folder: Path, progress: Progress) -> 
         workloads={CONNECT: APPLICATION_RATE},
     )
     step = FaultStep(kind=case.fault, on=instance, hold_s=case.hold_s)
-    return outcome_of(*run_fault(platform, experiment, step, folder, progress))
+    verdict, history, healed_at = run_fault(platform, experiment, step, folder, progress)
+    events = HistoryIndex(stream(folder / history))
+    phases = split_at_heal([*events.operations, *events.reads], max(injections(events.faults)), healed_at)
+    return outcome_of(verdict, history, phases)
+
+
+def split_at_heal(
+    attempts: Sequence[Operation | Read], fault_at: float, healed_at: float
+) -> dict[str, float]:
+    """Return the recovery times from the fault itself, and the slowest and the failed operations after its heal.
+
+    An operation belongs to the fault if it had ended, or was already slow, when the heal began. For a kind of client
+    that had not recovered by then, the recovery time lasts until its last bad operation of the whole run.
+    """
+    clients = [one for one in attempts if one.workload in CLIENTS]
+    before = [one for one in clients if min(one.completed, one.sent + SLOW_S) <= healed_at]
+    after = [one for one in clients if min(one.completed, one.sent + SLOW_S) > healed_at]
+    early = recovery_times(before, fault_at)
+    return {
+        **{
+            OUTAGE + kind: early[kind] if math.isfinite(early.get(kind, math.inf)) else whole
+            for kind, whole in recovery_times(clients, fault_at).items()
+        },
+        RETURN_SLOWEST: max((one.latency for one in after), default=0.0),
+        RETURN_FAILED: sum(one.outcome != "ok" for one in after),
+    }
 
 
 def _choose_instance(platform: Platform, case: Case, progress: Progress) -> str:
@@ -53,11 +83,9 @@ def _choose_instance(platform: Platform, case: Case, progress: Progress) -> str:
     return chosen
 
 
-def outcome_of(verdict: Verdict, history: str) -> Outcome:
+def outcome_of(verdict: Verdict, history: str, phases: Mapping[str, float]) -> Outcome:
     """Extract the recovery times and the number of lost writes from a verdict."""
     lost = sum(found.count for found in verdict.findings if found.checker == "lost")
     kept = {name: value for name, value in verdict.figures.items() if name.startswith(KEPT)}
-    times = [f"{name.removeprefix(PREFIX)} {value:.1f} s" for name, value in kept.items() if PREFIX in name]
-    return Outcome.of(
-        verdict, {"lost": lost, **kept}, f"recovery: {', '.join(times)}; {lost} lost writes", history
-    )
+    times = ", ".join(f"{name} {value:.3g}" for name, value in phases.items())
+    return Outcome.of(verdict, {"lost": lost, **kept, **phases}, f"{times}; {lost} lost writes", history)

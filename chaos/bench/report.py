@@ -6,14 +6,17 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from chaos.bench import chart, records, tables
-from chaos.bench.plan import DOWNTIME, RECOVERY
+from chaos.bench.plan import HEADLINE, HEADLINE_RUNS
 from chaos.bench.records import Record
-from chaos.report.results import ReportError, number
+from chaos.code_hash import code_hash
+from chaos.files import write_atomically
+from chaos.report.results import ReportError
 
 PAGE, CHART = "benchmark.md", "benchmark.svg"
 PUBLISHED, MANUAL = Path("results", "bench.jsonl"), Path("docs", "how-to", PAGE)
 BEGIN, END = "<!-- bench:begin -->", "<!-- bench:end -->"
 NOTHING = "No benchmark run is recorded; run `make bench`."
+OLDER = "**These results are of older code than this commit.** "
 
 
 def page(shown: Sequence[Record]) -> str:
@@ -25,7 +28,6 @@ def page(shown: Sequence[Record]) -> str:
             for make in (
                 tables.recovery,
                 tables.downtime,
-                tables.targets,
                 tables.idle,
                 tables.throughput,
                 tables.size,
@@ -37,13 +39,33 @@ def page(shown: Sequence[Record]) -> str:
     return "\n\n".join(filter(None, parts)) + "\n"
 
 
-def headline(shown: Sequence[Record]) -> str:
-    """Return the README's table."""
-    of_faults = [one for one in shown if one.stage in (RECOVERY, DOWNTIME)]
-    lost = sum(one.figures.get("lost") or 0 for one in of_faults)
-    machines = " and ".join(dict.fromkeys(one.setup.processor for one in of_faults))
+def quoted(published: Sequence[Record]) -> list[Record]:
+    """Return the runs of the README's table: those of the newest code hash that has enough runs in every cell.
+
+    Until a code hash has them, these are the newest runs without one.
+    """
+    runs = sorted(
+        (one for one in published if one.case in HEADLINE.get(one.stage, ())), key=lambda one: one.at
+    )
+    for code in dict.fromkeys(one.setup.code for one in reversed(runs) if one.setup.code):
+        of_code = [one for one in runs if one.setup.code == code]
+        if all(
+            len(cell) >= HEADLINE_RUNS for *_, cells in tables.headline_figures(of_code) for cell in cells
+        ):
+            return of_code
+    return records.current([one for one in runs if not one.setup.code])
+
+
+def headline(published: Sequence[Record], code: str) -> str:
+    """Return the README's table, which says so if its runs are not of the code hash `code`."""
+    shown = quoted(published)
+    lost = sum(one.figures.get("lost") or 0 for one in shown)
+    codes = " and ".join(dict.fromkeys(map(tables.code_of, shown)))
+    machines = " and ".join(dict.fromkeys(one.setup.processor for one in shown))
+    older = "" if code and all(one.setup.code == code for one in shown) else OLDER
     more = f"[Method, all figures, and where Patroni is better]({MANUAL.as_posix()})."
-    return f"{tables.summary(shown)}\n\nMeasured on kind ({machines}); lost writes: {lost:.0f}. {more}\n"
+    measured = f"Measured with {codes} on kind ({machines}); lost writes: {lost:.0f}."
+    return f"{tables.summary(shown)}\n\n{older}{measured} {more}\n"
 
 
 def write(shown: Sequence[Record], folder: Path) -> str:
@@ -58,27 +80,26 @@ def write(shown: Sequence[Record], folder: Path) -> str:
 
 
 def publish(new: Sequence[Record], root: Path) -> None:
-    """Add runs to the committed records, keep each case's newest release, and regenerate the manual and README.
+    """Add runs to the committed records, and regenerate the manual and README.
 
     Raises ReportError, before anything is written, if there are no runs or a page lacks its markers.
     """
     known = records.read(root / PUBLISHED)
     merged = known + [one for one in new if one not in known]
-    by_release = sorted(merged, key=lambda one: number(one.setup.release))
-    newest = {(one.stage, one.case): one.setup.release for one in by_release}
-    kept = [one for one in merged if one.setup.release == newest[one.stage, one.case]]
-    if not (shown := records.current(kept)):
+    if not (shown := records.current(merged)):
         raise ReportError(NOTHING)
-    texts = {root / MANUAL: _between_markers(root / MANUAL, page(shown))}
+    texts = {root / MANUAL: between_markers(root / MANUAL, page(shown))}
+    if tables.summary(quoted(merged)):
+        texts[root / "README.md"] = between_markers(root / "README.md", headline(merged, code_hash(root)))
     if compared := tables.comparisons(shown):
-        texts[root / "README.md"] = _between_markers(root / "README.md", headline(shown))
         texts[root / "docs" / "images" / CHART] = chart.draw(compared)
-    records.write(root / PUBLISHED, kept)
+    records.add(root / PUBLISHED, new)
     for path, text in texts.items():
-        path.write_text(text)
+        write_atomically(path, text)
 
 
-def _between_markers(path: Path, new: str) -> str:
+def between_markers(path: Path, new: str) -> str:
+    """Return a page with new text between its markers. Raises ReportError if it lacks them."""
     before, begin, rest = (path.read_text() if path.exists() else "").partition(BEGIN)
     _, end, after = rest.partition(END)
     if not (begin and end):

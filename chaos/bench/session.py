@@ -55,15 +55,21 @@ class Session:
     setup: Setup
     command: str
     progress: Progress
+    published: Path | None = None
+    """If given, each run is also added to this file at once."""
 
     def missing(
         self, stage: str, runs: int, cases: Sequence[str], subjects: Sequence[str]
     ) -> list[tuple[int, str, str]]:
         """Return the number, case and subject of the runs that have no valid record under these conditions."""
+
+        def counts(setup: Setup) -> bool:
+            return setup.code == self.setup.code if self.setup.code else setup == self.setup
+
         done = Counter(
             (one.case, one.subject)
             for one in records.read(self.folder / RECORDS)
-            if (one.stage, one.setup) == (stage, self.setup) and not one.invalid_because
+            if one.stage == stage and counts(one.setup) and not one.invalid_because
         )
         return [run for run in alternating(runs, cases, subjects) if run[0] > done[run[1:]]]
 
@@ -98,7 +104,8 @@ class Session:
         """Record a run and print its result."""
         checked = outcome.findings, outcome.invalid_because, outcome.history
         record = Record(stage, case, subject, self.setup, self.command, dict(outcome.figures), *checked)
-        records.write(self.folder / RECORDS, [*records.read(self.folder / RECORDS), record])
+        for path in filter(None, (self.published, self.folder / RECORDS)):
+            records.add(path, [record])
         invalid = " ".join(outcome.invalid_because)
         self.progress.step(
             f"INVALID: {invalid}" if invalid else f"RESULT {case}, {subject}: {outcome.summary}"

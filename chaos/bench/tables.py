@@ -13,15 +13,19 @@ from chaos.bench.plan import (
     DIRECT,
     DOWNTIME,
     FAULTS,
+    HEADLINE,
     IDLE,
     LOADS,
     OURS,
+    OUTAGE,
     OVERHEAD,
     PATRONI,
     PATRONI_DIRECT,
     PGPOOL,
     POOLED,
     RECOVERY,
+    RETURN_FAILED,
+    RETURN_SLOWEST,
     ROUTES,
     SIZE,
     STOCK,
@@ -30,12 +34,9 @@ from chaos.bench.records import Record
 from chaos.checkers.gaps import quantile
 from chaos.report.results import MIN_RUNS_FOR_P95
 
-RATIO_TARGET, DOWNTIME_TARGET_S = 5.0, 1.0
-UNDER_TARGET_S = ("pod-lost", "postmaster-killed", "node-drained")
-"""The faults whose median downtime should be below DOWNTIME_TARGET_S."""
 CLIENT_KINDS = {"connections": "new connections", "sessions": "open sessions", "http": "HTTP"}
-THROUGHPUT_TARGETS = ((PGPOOL, DIRECT, 0.7), (POOLED, STOCK, 0.9))
-"""For read-only pgbench: a route, its baseline, and the least ratio of the two."""
+BASELINES = ((PGPOOL, DIRECT), (POOLED, STOCK))
+"""The routes whose throughput is shown as a ratio, each with its baseline."""
 
 
 def values(records: Iterable[Record], stage: str, case: str, subject: str, figure: str) -> list[float]:
@@ -46,7 +47,7 @@ def values(records: Iterable[Record], stage: str, case: str, subject: str, figur
 
 
 def seconds(value: float) -> str:
-    """Format a duration, with a precision that keeps it comparable with a target of 1 s."""
+    """Format a duration with three digits."""
     return "never" if math.isinf(value) else f"{value:.{2 if value < 10 else 1}f} s"
 
 
@@ -76,14 +77,6 @@ class Comparison:
         """Patroni's median divided by kube-flask's."""
         return statistics.median(self.patroni) / statistics.median(self.ours)
 
-    @property
-    def target(self) -> str:
-        """Whether the targets are met, or which ones are missed."""
-        missed = [] if self.ratio >= RATIO_TARGET else [f"ratio below {RATIO_TARGET:g}"]
-        if self.fault in UNDER_TARGET_S and statistics.median(self.ours) >= DOWNTIME_TARGET_S:
-            missed.append(f"not under {DOWNTIME_TARGET_S:g} s")
-        return f"**missed**: {', '.join(missed)}" if missed else "met"
-
 
 def comparisons(records: Sequence[Record]) -> list[Comparison]:
     """Return the faults that ran on both platforms."""
@@ -100,64 +93,76 @@ def _lost(records: Sequence[Record], stage: str, case: str, subject: str) -> str
     return f"{sum(one.figures.get('lost') or 0 for one in runs):.0f}"
 
 
+def _by_kind(records: Sequence[Record], case: str, subject: str) -> list[list[float]]:
+    """Return the recovery times of each kind of client. Those of older records include the node's return."""
+    return [
+        values(records, RECOVERY, case, subject, OUTAGE + kind)
+        or values(records, RECOVERY, case, subject, f"recovery.{kind}")
+        for kind in CLIENT_KINDS
+    ]
+
+
 def recovery_times(records: Sequence[Record], case: str, subject: str) -> list[float]:
     """Return the recovery time of each valid run: that of its slowest kind of client."""
-    kinds = [values(records, RECOVERY, case, subject, f"recovery.{kind}") for kind in CLIENT_KINDS]
-    return [max(run) for run in zip(*filter(None, kinds), strict=True)]
+    return [max(run) for run in zip(*filter(None, _by_kind(records, case, subject)), strict=True)]
 
 
 def recovery(records: Sequence[Record]) -> str:
     """Return the table of recovery time by kind of client."""
     rows = []
     for (name, case), who in product(CASES.items(), (OURS, PATRONI)):
-        kinds = [values(records, RECOVERY, name, who, f"recovery.{kind}") for kind in CLIENT_KINDS]
-        if kinds[0]:
+        if (kinds := _by_kind(records, name, who))[0]:
             times = (spread(one) if one else "" for one in kinds)
-            rows.append((case.title, who, *times, str(len(kinds[0])), _lost(records, RECOVERY, name, who)))
-    return table(("recovery time, median", "platform", *CLIENT_KINDS.values(), "runs", "lost writes"), rows)
+            failed = values(records, RECOVERY, name, who, RETURN_FAILED)
+            counts = f"{sum(failed):.0f}" if failed else "in the times", str(len(kinds[0]))
+            rows.append((case.title, who, *times, *counts, _lost(records, RECOVERY, name, who)))
+    heads = *CLIENT_KINDS.values(), "errors at the node's return", "runs", "lost writes"
+    return table(("recovery time, median", "platform", *heads), rows)
+
+
+def headline_figures(records: Sequence[Record]) -> list[tuple[str, str, list[list[float]]]]:
+    """Return the rows of the README's table: a fault, a figure, and its values on each platform."""
+    rows, both = [], (OURS, PATRONI)
+    for name, case in CASES.items():
+        if name in HEADLINE[DOWNTIME]:
+            times = [values(records, DOWNTIME, name, who, "downtime") for who in both]
+            rows.append((case.title, "write downtime", times))
+        if name in HEADLINE[RECOVERY]:
+            slowest = [values(records, RECOVERY, name, who, RETURN_SLOWEST) for who in both]
+            figure = "recovery time" if any(slowest) else "recovery time, including the node's return"
+            rows.append((case.title, figure, [recovery_times(records, name, who) for who in both]))
+            rows.append((case.title, "slowest operation when the node returns", slowest))
+    return rows
 
 
 def summary(records: Sequence[Record]) -> str:
-    """Return the README's table: the medians of recovery time and write downtime, with their numbers of runs."""
-    rows = []
-    for name, case in CASES.items():
-        series = [recovery_times(records, name, who) for who in (OURS, PATRONI)]
-        series += [values(records, DOWNTIME, name, who, "downtime") for who in (OURS, PATRONI)]
-        if any(series):
-            rows.append((case.title, *(f"{_median(one)} ({len(one)})" if one else "" for one in series)))
-    heads = (f"{what}, {who}" for what in ("recovery time", "write downtime") for who in (OURS, PATRONI))
-    return table(("median (runs)", *heads), rows)
+    """Return the README's table, without the rows that a platform has no runs for."""
+    rows = [
+        (fault, figure, *(f"{_median(one)} / {seconds(max(one))} ({len(one)})" for one in times))
+        for fault, figure, times in headline_figures(records)
+        if all(times)
+    ]
+    return table(("fault", "median / maximum (runs)", OURS, PATRONI), rows)
 
 
 def downtime(records: Sequence[Record]) -> str:
-    """Return the table of write downtime."""
+    """Return the table of write downtime, and of the time until all standbys stream again."""
     rows = [
         (
             FAULTS[one.fault],
             spread(one.ours),
             spread(one.patroni),
             f"{one.ratio:.1f}",
+            " / ".join(
+                _median(values(records, DOWNTIME, one.fault, who, "redundancy")) for who in (OURS, PATRONI)
+            ),
             f"{len(one.ours)} / {len(one.patroni)}",
             " / ".join(_lost(records, DOWNTIME, one.fault, who) for who in (OURS, PATRONI)),
         )
         for one in comparisons(records)
     ]
-    return table(("fault", f"{OURS}, median", f"{PATRONI}, median", "ratio", "runs", "lost writes"), rows)
-
-
-def targets(records: Sequence[Record]) -> str:
-    """Return the table of each fault's target and of the time until all standbys stream again."""
-    rows = [
-        (
-            FAULTS[one.fault],
-            one.target,
-            *(_median(values(records, DOWNTIME, one.fault, who, "redundancy")) for who in (OURS, PATRONI)),
-        )
-        for one in comparisons(records)
-    ]
-    return table(
-        ("fault", "downtime target", f"{OURS} is healthy after", f"{PATRONI} is healthy after"), rows
-    )
+    heads = f"{OURS}, median", f"{PATRONI}, median", "ratio", "healthy after", "runs", "lost writes"
+    return table(("write downtime", *heads), rows)
 
 
 def _median(times: Sequence[float]) -> str:
@@ -177,24 +182,16 @@ def idle(records: Sequence[Record]) -> str:
 
 
 def throughput(records: Sequence[Record]) -> str:
-    """Return the table of pgbench's median transactions per second, with the ratios that have a target."""
+    """Return the table of pgbench's median transactions per second."""
     rows = []
     for load in LOADS:
         runs = {route: values(records, OVERHEAD, load, route, "tps") for route in ROUTES}
         if all(runs.values()):
             tps = {route: statistics.median(found) for route, found in runs.items()}
-            ratios = [
-                f"{tps[route] / tps[baseline]:.2f}"
-                + (
-                    f" (**missed** {least})"
-                    if load == "read-only" and tps[route] < least * tps[baseline]
-                    else ""
-                )
-                for route, baseline, least in THROUGHPUT_TARGETS
-            ]
+            ratios = [f"{tps[route] / tps[baseline]:.2f}" for route, baseline in BASELINES]
             count = str(min(map(len, runs.values())))
             rows.append((load, *(f"{value:,.0f}" for value in tps.values()), *ratios, count))
-    ratio_heads = [f"{route} / {baseline}" for route, baseline, _ in THROUGHPUT_TARGETS]
+    ratio_heads = [f"{route} / {baseline}" for route, baseline in BASELINES]
     return table(("transactions per second", *ROUTES, *ratio_heads, "runs"), rows)
 
 
@@ -246,6 +243,11 @@ def patroni_is_better(records: Sequence[Record]) -> list[str]:
     ]
 
 
+def code_of(record: Record) -> str:
+    """Name what a run measured: its code hash, or only its release if it has none."""
+    return f"code `{record.setup.code}`" if record.setup.code else f"release {record.setup.release}"
+
+
 def conditions(records: Sequence[Record]) -> str:
     """Return the sentences that state the versions, the machine, the commands and what went wrong."""
 
@@ -262,6 +264,10 @@ def conditions(records: Sequence[Record]) -> str:
         f" {each_once(one.processor for one in setups)}."
         f" Measured with {how}."
     )
+    stages: dict[str, list[str]] = {}
+    for one in records:
+        stages.setdefault(code_of(one), []).append(one.stage)
+    text += f" Stages: {'; '.join(f'{each_once(names)} on {code}' for code, names in stages.items())}."
     if invalid := sum(bool(one.invalid_because) for one in records):
         text += f" Invalid runs, which were repeated: {invalid}."
     if failed := each_once(f"{name} ({one.subject}, {one.case})" for one in records for name in one.findings):

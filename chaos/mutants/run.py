@@ -1,8 +1,8 @@
 """`kube-flask chaos mutants`: verifies that the checkers detect each disabled safety mechanism.
 
 Each mutant takes three runs: the original platform with the fault (the control), the mutant without the fault, and the
-mutant with the fault. The original is then restored. Results go to results/mutants.md and
-build/chaos/mutants.json.
+mutant with the fault. The original is then restored. Every outcome is added to results/mutants.jsonl, and each
+mutant's last one is in results/mutants.md and build/chaos/mutants.json.
 
 A mutant is the platform with one safety mechanism disabled.
 """
@@ -25,10 +25,13 @@ from rich.table import Table
 from chaos.campaign import new_history
 from chaos.checkers.verdict import Verdict
 from chaos.clients.scheduling import prefer_this_process
+from chaos.code_hash import deployed_code
 from chaos.experiment import Experiment, ExperimentError
+from chaos.files import append_atomically, write_atomically
 from chaos.mutants.deploy import Platform, RestoreError
 from chaos.mutants.table import MUTANTS, Mutant, experiment_of
 from chaos.progress import FOUND, INVALID, PASSED, Progress, RunError, worst
+from chaos.report.results import ReportError
 from chaos.restore_experiment import run_beside
 from chaos.run import run_experiment
 from chaos.settings import Settings, SettingsError, exclusive_lock
@@ -42,6 +45,7 @@ ORIGINAL = "original"
 TRIES = 3
 """Attempts to get a valid run, since the machine may be too busy for one of them."""
 DOCS = Path("results/mutants.md")
+LINES = Path("results/mutants.jsonl")
 JSON = Path("build/chaos/mutants.json")
 PAGE = Path(__file__).with_name("page.md")
 """The template of results/mutants.md. ROWS is replaced by the table's rows."""
@@ -73,6 +77,8 @@ class MutantResult:
     version: str = ""
     day: str = ""
     took_s: float = 0.0
+    code: str = ""
+    """The code hash (chaos/code_hash.py), if the cluster was checked to run it with default settings."""
 
 
 def failed_checkers(verdict: Verdict) -> tuple[str, ...]:
@@ -122,8 +128,8 @@ def _list(names: Iterable[str]) -> str:
 class Trial:
     """Tests the mutants of one invocation. Mutants with the same experiment share one control run."""
 
-    def __init__(self, settings: Settings, progress: Progress) -> None:
-        self._settings, self._progress = settings, progress
+    def __init__(self, settings: Settings, progress: Progress, *, is_published: bool) -> None:
+        self._settings, self._progress, self._is_published = settings, progress, is_published
         self._folder = settings.cluster.root / "build" / "mutants"
         log = self._folder / "deploy.log"
         self._platform = Platform(settings.cluster, log, progress.step)
@@ -132,6 +138,7 @@ class Trial:
     def outcomes(self, mutants: Iterable[Mutant]) -> Iterator[MutantResult]:
         """Yield each mutant's outcome, errors included. Raises RestoreError if the original cannot be restored."""
         self._platform.restore()
+        code = deployed_code(self._settings.cluster, self._progress.note) if self._is_published else ""
         for mutant in mutants:
             began = time.monotonic()
             try:
@@ -139,7 +146,7 @@ class Trial:
                     outcome = conclude(mutant, self._runs(mutant, deploy))
             except (RunError, TargetError, ExperimentError) as error:
                 outcome = failed(mutant, " ".join(str(error).split()))
-            yield replace(outcome, took_s=round(time.monotonic() - began, 1))
+            yield replace(outcome, took_s=round(time.monotonic() - began, 1), code=code)
 
     def _runs(self, mutant: Mutant, deploy: Callable[[Mutant], None]) -> Iterator[Verdict]:
         """Perform the three runs for `conclude` lazily."""
@@ -200,7 +207,11 @@ def row(mutant: Mutant, outcome: MutantResult | None) -> str:
     """Return a mutant's Markdown table row. `outcome` is None if it has not been tested yet."""
     columns = (UNTRIED, "", "")
     if outcome:
-        columns = (outcome.word, outcome.why, f"{outcome.day}, {outcome.version}".strip(", "))
+        columns = (
+            outcome.word,
+            outcome.why,
+            ", ".join(filter(None, (outcome.day, outcome.version, outcome.code))),
+        )
     cells = (mutant.name, mutant.safety, mutant.experiment, mutant.red, *columns)
     return "| " + " | ".join(cell.replace("|", "/") for cell in cells) + " |"
 
@@ -230,18 +241,31 @@ def _refreshed(old: str | None, mutant: Mutant) -> str:
 
 
 def write(root: Path, outcomes: Sequence[MutantResult], *, docs: bool) -> list[Path]:
-    """Update the JSON file and, with `docs`, the Markdown page. Return the paths written."""
+    """Update the JSON file and, with `docs`, the files in results/. Return the paths written."""
     known: dict[str, object] = {}
     with suppress(OSError, TypeError, ValueError):
         known = dict(json.loads((root / JSON).read_text()))
     known |= {outcome.mutant: asdict(outcome) for outcome in outcomes}
-    (root / JSON).parent.mkdir(parents=True, exist_ok=True)
-    (root / JSON).write_text(json.dumps(known, indent=2) + "\n")
+    write_atomically(root / JSON, json.dumps(known, indent=2) + "\n")
     if not docs:
         return [root / JSON]
+    append_atomically(root / LINES, "".join(json.dumps(asdict(outcome)) + "\n" for outcome in outcomes))
     page = root / DOCS
-    page.write_text(merged(page.read_text() if page.exists() else "", outcomes))
-    return [root / JSON, page]
+    write_atomically(page, merged(page.read_text() if page.exists() else "", outcomes))
+    return [root / JSON, root / LINES, page]
+
+
+def recorded(root: Path) -> list[MutantResult]:
+    """Return all published outcomes, oldest first. Raises ReportError."""
+    path = root / LINES
+    try:
+        return (
+            [MutantResult(**json.loads(line)) for line in path.read_text().splitlines()]
+            if path.exists()
+            else []
+        )
+    except (TypeError, ValueError) as error:
+        raise ReportError(f"{path} is malformed ({error}); get it back from git.") from error
 
 
 def chosen(names: Sequence[str], ci: bool) -> list[Mutant]:
@@ -274,15 +298,17 @@ def try_mutants(settings: Settings, console: Console, progress: Progress, args: 
         console.print(table)
         return PASSED
     prefer_this_process()
+    written: list[Path] = []
     try:
         with exclusive_lock(settings):
-            for outcome in Trial(settings, progress).outcomes(mutants):
+            for outcome in Trial(settings, progress, is_published=not args.ci).outcomes(mutants):
+                written = write(settings.cluster.root, [outcome], docs=not args.ci)
                 outcomes.append(outcome)
                 _show(console, outcome)
     except RestoreError as error:
         raise RunError(f"The original platform could not be restored: {error}") from error
     finally:
-        for path in write(settings.cluster.root, outcomes, docs=not args.ci) if outcomes else ():
+        for path in written:
             console.print(f"written: {path}", markup=False, soft_wrap=True)
     # Repeat the problems at the end, where readers of a long log look first.
     left = [outcome for outcome in outcomes if outcome.word != "killed"]

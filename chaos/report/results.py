@@ -23,6 +23,7 @@ from chaos.checkers.judge import judge
 from chaos.checkers.verdict import CHECKERS, Finding
 from chaos.events import Run
 from chaos.experiment import Experiment, Objective
+from chaos.files import append_atomically
 from chaos.history import stream
 
 MIN_RUNS_FOR_P95 = 20
@@ -53,6 +54,8 @@ class Series:
     durability: str = ""
     command: str = ""
     """With --dsn: the --inject command."""
+    code: str = ""
+    """The code hash (chaos/code_hash.py), if the cluster was checked to run it with default settings."""
 
 
 def series_of(run: Run) -> Series:
@@ -67,6 +70,7 @@ def series_of(run: Run) -> Series:
         run.sync_standbys,
         run.durability,
         run.command,
+        run.code,
     )
 
 
@@ -85,6 +89,10 @@ class Result:
     figures: Mapping[str, float]
     path: Path = Path()
     """The path of its history, if that is on this machine."""
+    seed: int | None = None
+    """For a round of a soak test: 1000 times the soak's seed, plus the round's number."""
+    seconds: float | None = None
+    """How long a round of a soak test took."""
 
     @property
     def has_history(self) -> bool:
@@ -161,7 +169,7 @@ def of_verdict(raw: Mapping[str, Any], history: Path) -> Result:
     findings = [
         Finding(f["checker"], f["what"], int(f["count"]), tuple(f["examples"])) for f in raw["findings"]
     ]
-    values = {**raw, "run": run.run, "began": run.began, "cores": run.cores}
+    values = {**raw, "run": run.run, "began": run.began, "cores": run.cores, "seed": run.seed}
     return _result(series_of(run), values, bool(raw["valid"]), findings, history)
 
 
@@ -182,6 +190,8 @@ def _result(
             for name, value in raw.get("figures", {}).items()
         },
         path=path,
+        seed=raw.get("seed"),
+        seconds=raw.get("seconds"),
     )
 
 
@@ -193,9 +203,7 @@ def add(results: Iterable[Result], file: Path) -> None:
     there = {result.run for result in lines(file)}
     new = [_line(result) for result in unique(results) if result.run not in there]
     if new:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        with file.open("a") as written:
-            written.writelines(new)
+        append_atomically(file, "".join(new))
 
 
 def unique(results: Iterable[Result]) -> list[Result]:
@@ -244,8 +252,10 @@ def _line(result: Result) -> str:
         "found": {found.checker: found.count for found in result.findings},
         "figures": {n: round(f, 3) if math.isfinite(f) else None for n, f in wanted.items()},
         "run": result.run,
+        "seed": result.seed,
+        "seconds": result.seconds,
     }
-    return json.dumps({key: value for key, value in raw.items() if value not in ("", (), {})}) + "\n"
+    return json.dumps({key: value for key, value in raw.items() if value not in ("", (), {}, None)}) + "\n"
 
 
 # -- statistics of a series -----------------------------------------------------------------------

@@ -8,7 +8,6 @@ A series is a set of runs of one experiment under the same conditions. A history
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -19,7 +18,9 @@ import yaml
 from pydantic.dataclasses import dataclass
 
 from chaos.checkers.gaps import STEPS
+from chaos.code_hash import code_hash
 from chaos.experiment import Experiment, load, names
+from chaos.files import write_atomically
 from chaos.report import html
 from chaos.report.html import TEMPLATES, as_json, chosen, pictures, render, typical
 from chaos.report.results import (
@@ -30,7 +31,6 @@ from chaos.report.results import (
     histories,
     is_results_file,
     lines,
-    number,
     result_of,
     seconds,
     summarise,
@@ -83,17 +83,6 @@ def newest(measured: Sequence[Measured]) -> dict[str, Measured]:
     return found
 
 
-def current(measured: Sequence[Measured]) -> dict[str, Measured]:
-    """Like `newest`, but omit an older release's series of only a few runs. The e2e tests run those experiments."""
-    found = newest(measured)
-    latest = max((number(_release(each)) for each in found.values()), default=[])
-    return {
-        name: each
-        for name, each in found.items()
-        if each.n >= MIN_RUNS_FOR_MEDIAN or number(_release(each)) == latest
-    }
-
-
 def _passed_runs(measured: Measured) -> str:
     """Format how many runs passed. If any failed, use bold and name the checkers."""
     if not measured.failed:
@@ -101,15 +90,15 @@ def _passed_runs(measured: Measured) -> str:
     return f"**{measured.passed} of {measured.n}** ({', '.join(measured.broken)})"
 
 
-def _release(measured: Measured) -> str:
-    """Return the measured release without a development build's suffix."""
-    return measured.series.release.split("+")[0]
+def _code(measured: Measured) -> str:
+    """Return the measured code hash, or else the release without a development build's suffix."""
+    return f"`{measured.series.code}`" if measured.series.code else measured.series.release.split("+")[0]
 
 
 TEMPLATE_VARIABLES = {
     "sql": "write_gap.pgpool",
     "http": "write_gap.todos",
-    "release": _release,
+    "code_of": _code,
     "seconds": seconds,
 }
 
@@ -122,12 +111,14 @@ def _command(promise: Promise) -> str:
 
 
 def page(
-    measured: Sequence[Measured], promises: Sequence[Promise], experiments: Mapping[str, Experiment]
+    measured: Sequence[Measured],
+    promises: Sequence[Promise],
+    experiments: Mapping[str, Experiment],
+    code: str,
 ) -> str:
-    """Render docs/reference/results.md."""
-    shown = current(measured)
-    listed = {promise.experiment for promise in promises}
-    more = [Promise(name) for name in newest(measured) if name not in listed]
+    """Render docs/reference/results.md. An experiment's series of the code hash `code` is preferred."""
+    found = newest(sorted(measured, key=lambda each: each.series.code != code))
+    shown = {one.experiment: found[one.experiment] for one in promises if one.experiment in found}
     failovers = [
         each
         for name, each in shown.items()
@@ -139,11 +130,10 @@ def page(
         return promise.promise or (experiment.promise if experiment else promise.experiment)
 
     return TEMPLATES.get_template("results.md.j2").render(
-        promises=[*promises, *more],
+        promises=promises,
         shown=shown,
-        unmeasured=[
-            one.experiment for one in (*promises, *more) if one.experiment and one.experiment not in shown
-        ],
+        code=code,
+        unmeasured=[one.experiment for one in promises if one.experiment and one.experiment not in shown],
         failovers=failovers,
         steps=STEPS,
         own=PUBLISHED_TARGET,
@@ -206,29 +196,24 @@ def write(measured: Sequence[Measured], experiments: Mapping[str, Experiment], f
     idle = [name for name in experiments if name not in run and name != "command"] if ours else []
     made = datetime.now(UTC).date().isoformat()
     folder.mkdir(parents=True, exist_ok=True)
-    _replace(folder / "report.html", render(measured, idle, drawn, made))
-    _replace(folder / "report.json", as_json(measured, made))
+    write_atomically(folder / "report.html", render(measured, idle, drawn, made))
+    write_atomically(folder / "report.json", as_json(measured, made))
 
 
 def publish(results: Sequence[Result], experiments: Mapping[str, Experiment], root: Path) -> None:
     """Add new runs on kind to the committed results file, and regenerate the pages from that file."""
     add((each for each in results if each.series.cluster == PUBLISHED_TARGET), root / LINES)
     shown = summarise(lines(root / LINES), experiments)
-    _replace(root / "docs" / "reference" / "results.md", page(shown, known(), experiments))
+    write_atomically(
+        root / "docs" / "reference" / "results.md", page(shown, known(), experiments, code_hash(root))
+    )
     for each in html.newest(summarise(results, experiments)):
         pictured = (each.series.experiment, each.series.cluster) == (PICTURED, PUBLISHED_TARGET)
         if pictured and (run := typical(_with_histories(each))):
             [picture] = pictures([("typical", run)], "failover", most=1, alone=True)
-            _replace(root / "docs" / "images" / "failover.svg", picture.svg)
+            write_atomically(root / "docs" / "images" / "failover.svg", picture.svg)
 
 
 def _with_histories(measured: Measured) -> Measured:
     """Return the series with only those runs that can be drawn."""
     return replace(measured, runs=tuple(run for run in measured.runs if run.has_history))
-
-
-def _replace(path: Path, text: str) -> None:
-    """Write a file atomically."""
-    beside = path.with_name(f".{path.name}.new")
-    beside.write_text(text)
-    os.replace(beside, path)

@@ -178,8 +178,8 @@ class KindTarget(KubernetesTarget):
     name = "kind"
     kinds: Mapping[str, FaultKind] = {**KINDS, **disks.DISK_FAULTS}
 
-    def __init__(self, settings: Settings, role: Role = TODO) -> None:
-        self._settings, self._role = settings, role
+    def __init__(self, settings: Settings, role: Role = TODO, code: str = "") -> None:
+        self._settings, self._role, self._code = settings, role, code
         self._access: Access | None = None
         self._deployed_labels: Mapping[str, str] = {}
         """Labels of the ConfigMap `ha` in the cluster. Read once on entering, as a fault may stop the API server."""
@@ -229,7 +229,7 @@ class KindTarget(KubernetesTarget):
         platform.forget(access.clients, MARK, DEADLINES.served)
 
     def facts(self) -> TargetFacts:
-        return facts_of(applied(folder(self._settings)), self._deployed_labels)
+        return replace(facts_of(applied(folder(self._settings)), self._deployed_labels), code=self._code)
 
     def fault_kinds(self) -> Mapping[str, str]:
         return {**super().fault_kinds(), **GROWTH, **LOGIN_FAULTS, **PAGE_FAULTS, **DNS_FAULTS}

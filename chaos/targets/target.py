@@ -71,6 +71,8 @@ class TargetFacts:
     expected_pods: int
     durability: str = ""
     """With --dsn: the server's durability settings, such as synchronous_commit."""
+    code: str = ""
+    """The code hash (chaos/code_hash.py), if the cluster was checked to run it with default settings."""
 
 
 class Fault(Protocol):

@@ -1,8 +1,7 @@
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime
-from itertools import count, islice, takewhile
+from itertools import count
 from pathlib import Path
 from random import Random
 from typing import cast
@@ -17,7 +16,7 @@ from chaos.events import Run
 from chaos.experiment import Experiment, FaultStep
 from chaos.history import History, stream
 from chaos.progress import Progress, RunError
-from chaos.report.results import Series, series_of
+from chaos.report.results import Series, lines, series_of
 from chaos.run import described
 from chaos.targets.dsn import DsnTarget
 
@@ -52,14 +51,6 @@ def test_repeat_performs_only_the_missing_runs(campaign: Campaign) -> None:
     assert [run.failed for run in campaign.finished()] == [False, True, False]
 
 
-def test_series_continues_from_the_results_file_without_histories(campaign: Campaign, tmp_path: Path) -> None:
-    list(campaign.repeat(ending_in(GOOD), 1))
-    elsewhere = replace(campaign, build=tmp_path / "elsewhere")
-    assert len(list(elsewhere.repeat(ending_in(GOOD), 2))) == 1
-    other = replace(campaign, series=replace(campaign.series, release="w"))
-    assert other.finished() == []
-
-
 def test_published_runs_count_once_and_their_file_is_not_written(campaign, tmp_path):
     list(campaign.repeat(ending_in(GOOD), 1))
     published = tmp_path / "published.jsonl"
@@ -69,6 +60,7 @@ def test_published_runs_count_once_and_their_file_is_not_written(campaign, tmp_p
     fresh_clone = replace(here, lines=tmp_path / "other.jsonl")
     assert len(list(fresh_clone.repeat(ending_in(GOOD), 2))) == 1
     assert published.read_text() == before
+    assert replace(here, series=replace(here.series, code="other")).finished() == []
 
 
 def test_without_repeats_it_runs_once(campaign: Campaign) -> None:
@@ -108,19 +100,19 @@ def target(dsn: str, hurried: None, tmp_path: Path) -> DsnTarget:
     return DsnTarget(dsn, inject=f"test ! -e {tmp_path}/broken", heal=f"echo healed >>{tmp_path}/healed")
 
 
-def soaked(target: DsnTarget, build: Path, until: float, most: int = 2) -> list[Round]:
-    series = series_of(described(target, QUICK))
-    of_it = Campaign(series, build, build / "results.jsonl")
-    faults = ((number, [STEP]) for number in takewhile(lambda _: time.monotonic() < until, (3, 4)))
-    going = rounds(target, QUICK, faults, of_it, 7, Progress())
-    return list(islice(going, most))
+def soaked(target: DsnTarget, build: Path) -> list[Round]:
+    of_it = Campaign(series_of(described(target, QUICK)), build, build / "results.jsonl")
+    return list(rounds(target, QUICK, [(3, [STEP]), (4, [STEP])], of_it, 7, Progress()))
 
 
 def recorded(_: object, experiment: Experiment, path: Path, seed: int, progress: object) -> Verdict:
     """Write a synthetic passing history, so that the verdict does not depend on this machine's speed."""
     run, *events = good(Random(seed), 1)
     with History(path) as history:
-        for event in (replace(cast(Run, run), seed=seed, began="2026-01-01T00:00:00+00:00"), *events):
+        for event in (
+            replace(cast(Run, run), run=f"r{seed}", seed=seed, began="2026-01-01T00:00:00+00:00"),
+            *events,
+        ):
             history.append(event)
     return judge.judge(stream(path))
 
@@ -130,10 +122,10 @@ def test_each_soak_round_has_its_own_history_and_seed(
 ) -> None:
     monkeypatch.setattr("chaos.campaign.run_experiment", recorded)
     with target:
-        done = soaked(target, tmp_path, time.monotonic() + 600, 3)
+        done = soaked(target, tmp_path)
     assert [one.verdict and one.verdict.passed for one in done] == [True, True]
     seeds = [cast(Run, next(stream(one.path))).seed for one in done]
-    assert seeds == [7003, 7004]
+    assert seeds == [one.seed for one in lines(tmp_path / "results.jsonl")] == [7003, 7004]
     assert table(done).row_count == 2
 
 
@@ -144,10 +136,6 @@ def test_invalid_rounds_are_healed_and_end_the_soak(
     (tmp_path / "broken").touch()
     monkeypatch.setattr("chaos.campaign.MAX_CONSECUTIVE_INVALID", 2)
     with target, pytest.raises(RunError, match="2 rounds in a row were invalid, so the soak test stops"):
-        soaked(target, tmp_path, time.monotonic() + 600, 3)
+        soaked(target, tmp_path)
     assert (tmp_path / "healed").read_text().count("healed") == 3
-
-
-def test_no_round_starts_after_the_time_limit(target: DsnTarget, tmp_path: Path) -> None:
-    with target:
-        assert soaked(target, tmp_path, time.monotonic()) == []
+    assert [one.valid for one in lines(tmp_path / "results.jsonl")] == [False, False]

@@ -11,7 +11,9 @@ ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 BESIDE_THE_CODE = (
     "CONTRIBUTING.md",
+    "results/README.md",
     "results/mutants.md",
+    "prove/README.md",
     "chaos/README.md",
     "chaos/bench/README.md",
     "ha/README.md",

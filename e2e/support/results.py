@@ -1,43 +1,70 @@
-"""Stores test results as JSON: one row per test, with its measurements, start time and platform version."""
+"""Stores test results as JSON: one row per run of a test, with its measurements, start time and code hash."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-__all__ = ["ResultsError", "Row", "kept", "merged", "rows", "write"]
+from chaos.files import write_atomically
 
-Row = dict[str, object]
+__all__ = ["Recorder", "ResultsError", "Row", "kept", "merged"]
+
+Row = dict[str, Any]
+WHY_LENGTH = 300
 
 
 class ResultsError(ValueError):
     """A results file is unreadable. The message names the file."""
 
 
-def rows(reports: Iterable[pytest.TestReport], version: str) -> list[Row]:
-    """Convert reports to rows: one for each test call, and one for each failed setup or teardown."""
-    return [
-        {
-            "test": report.nodeid,
-            "outcome": report.outcome,
-            "at": f"{datetime.fromtimestamp(report.start, UTC):%Y-%m-%d %H:%M}",
-            "version": version,
-            "seconds": round(report.duration, 1),
-            **dict(report.user_properties),
-        }
-        for report in reports
-        if report.when == "call" or report.failed
-    ]
+class Recorder:
+    """A pytest plugin that saves each test's row as soon as the test has ended. An interrupted test gets none."""
+
+    def __init__(self, path: Path, version: Callable[[], str], code: str = "") -> None:
+        self._path, self._version, self._code = path, version, code
+        self._reports: list[pytest.TestReport] = []
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Collect the reports of a test's setup, call and teardown, and save them after the last."""
+        self._reports.append(report)
+        if report.when == "teardown":
+            new, self._reports = row(self._reports, self._version(), self._code), []
+            write_atomically(self._path, json.dumps(merged(kept(self._path), new), indent=2) + "\n")
 
 
-def merged(old: Iterable[Row], new: Iterable[Row]) -> list[Row]:
-    """Return the latest row of each test, sorted by name, so that the long suite can be run in parts."""
-    last = {str(row["test"]): row for row in (*old, *new)}
-    return [last[test] for test in sorted(last)]
+def row(reports: Sequence[pytest.TestReport], version: str, code: str) -> Row:
+    """Combine the reports of one test. It has passed only if its setup, call and teardown all have."""
+    worst = min(reports, key=lambda report: ("failed", "skipped", "passed").index(report.outcome))
+    optional = {"code": code, "why": _why(worst)[:WHY_LENGTH]}
+    return {
+        "test": worst.nodeid,
+        "outcome": worst.outcome,
+        "at": f"{datetime.fromtimestamp(reports[0].start, UTC):%Y-%m-%d %H:%M}",
+        "version": version,
+        "seconds": round(sum(report.duration for report in reports if report.when == "call"), 1),
+        **dict(reports[-1].user_properties),
+        "seconds_with_fixtures": round(sum(report.duration for report in reports), 1),
+        **{name: value for name, value in optional.items() if value},
+    }
+
+
+def _why(report: pytest.TestReport) -> str:
+    """Return the reason for a skip, or the first line of a failure."""
+    if isinstance(report.longrepr, tuple):
+        return report.longrepr[2].removeprefix("Skipped: ")
+    crash = getattr(report.longrepr, "reprcrash", None)
+    return str(crash.message).partition("\n")[0] if crash else ""
+
+
+def merged(old: Iterable[Row], new: Row) -> list[Row]:
+    """Add a row, and sort by test. It replaces only an earlier row without a code hash, so no failure is hidden."""
+    others = [one for one in old if one["test"] != new["test"] or "code" in one]
+    return sorted([*others, new], key=lambda one: one["test"])
 
 
 def kept(path: Path) -> list[Row]:
@@ -51,9 +78,3 @@ def kept(path: Path) -> list[Row]:
     if not isinstance(found, list) or not all(isinstance(row, dict) and "test" in row for row in found):
         raise ResultsError(f"{path} is not a list of results with a test's name each; get it back from git.")
     return found
-
-
-def write(path: Path, results: list[Row]) -> None:
-    """Write the rows as indented JSON, which keeps diffs readable."""
-    path.parent.mkdir(exist_ok=True)
-    path.write_text(json.dumps(results, indent=2) + "\n")

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from chaos.bench import records
-from chaos.bench.plan import alternating, command_line
+from chaos.bench.plan import command_line
 from chaos.bench.session import RECORDS, Outcome
 from chaos.bench.tests.made import SETUP, session_in
 from chaos.cli import _parser
@@ -29,11 +29,6 @@ def repeat(session, outcomes, runs=2):
     return "".join(called)
 
 
-def test_every_round_has_all_cases_and_reverses_the_order():
-    order = ["".join(map(str, run)) for run in alternating(2, "xy", "ab")]
-    assert order == ["1xa", "1xb", "1ya", "1yb", "2xb", "2xa", "2yb", "2ya"]
-
-
 def test_an_interrupted_benchmark_resumes_with_the_missing_runs(tmp_path):
     with pytest.raises(KeyboardInterrupt):
         repeat(session_in(tmp_path), [VALID])
@@ -41,9 +36,10 @@ def test_an_interrupted_benchmark_resumes_with_the_missing_runs(tmp_path):
     assert repeat(session_in(tmp_path), []) == ""
 
 
-def test_runs_of_another_build_do_not_count(tmp_path):
-    repeat(session_in(tmp_path), [VALID] * 4)
-    assert repeat(session_in(tmp_path, replace(SETUP, image="other")), [VALID] * 9) == "abba"
+@pytest.mark.parametrize(("code", "again"), [("", "abba"), ("abc", "")])
+def test_runs_of_another_build_count_only_with_the_same_code_hash(tmp_path, code, again):
+    repeat(session_in(tmp_path, replace(SETUP, code=code)), [VALID] * 4)
+    assert repeat(session_in(tmp_path, replace(SETUP, code=code, image="other")), [VALID] * 9) == again
 
 
 def test_an_invalid_run_is_recorded_and_repeated(tmp_path):

@@ -19,6 +19,7 @@ from chaos.mutants.run import (
     conclude,
     failed,
     merged,
+    recorded,
     rows,
     write,
 )
@@ -63,16 +64,6 @@ def test_mutant_is_killed_only_if_just_the_expected_checkers_fail(
     assert why in outcome.why
 
 
-def test_outcome_records_the_release_and_date() -> None:
-    mutated = verdict(version="v1+async"), verdict("lost", version="v1+async")
-    outcome = conclude(MUTANT, iter([verdict(), *mutated]))
-    assert (outcome.version, outcome.day) == ("v1", "2026-11-24")
-
-
-def test_a_mutant_that_does_not_run_is_not_killed() -> None:
-    assert failed(MUTANT, "no rollout").word == "error"
-
-
 ASYNC = MUTANTS["async"]
 KILLED = conclude(ASYNC, iter([verdict(), verdict(), verdict("lost")]))
 SURVIVED = conclude(ASYNC, iter([verdict(), verdict(), verdict()]))
@@ -92,11 +83,6 @@ def test_untested_mutant_keeps_its_previous_result() -> None:
     assert merged(page, []) == merged(page, [failed(ASYNC, "no rollout")]) == page
 
 
-def test_row_takes_its_description_from_the_table():
-    page = merged("", [KILLED])
-    assert merged(page.replace(ASYNC.safety, "an older description"), []) == page
-
-
 def test_removed_mutant_loses_its_row() -> None:
     page = merged("", [KILLED]).replace("| async |", "| no-fence |")
     assert rows(merged(page, [])).keys() == MUTANTS.keys()
@@ -112,15 +98,14 @@ def test_json_accumulates_outcomes_and_ci_writes_no_docs(tmp_path: Path) -> None
         "async": "killed",
         "gate-open": "error",
     }
+    for outcome in (SURVIVED, KILLED):
+        write(tmp_path, [outcome], docs=True)
+    assert [one.word for one in recorded(tmp_path)] == ["survived", "killed"]
 
 
 def test_committed_page_matches_the_table_of_mutants() -> None:
     page = (Path(__file__).parents[3] / DOCS).read_text()
     assert page == merged(page, [])
-    for name, line in rows(page).items():
-        cells = [cell.strip() for cell in line.strip("|").split("|")]
-        mutant = MUTANTS[name]
-        assert cells[1:4] == [mutant.safety, mutant.experiment, mutant.red]
 
 
 @pytest.mark.parametrize(

@@ -20,10 +20,10 @@ def arguments_of(*arguments: str) -> argparse.Namespace:
 
 
 @pytest.fixture
-def root(tmp_path: Path) -> Path:
+def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """An empty repository with the folders that --publish writes to."""
-    for folder in ("reference", "images"):
-        (tmp_path / "docs" / folder).mkdir(parents=True)
+    monkeypatch.setattr(results_page, "code_hash", lambda root: "abc")
+    (tmp_path / "docs").mkdir()
     return tmp_path
 
 

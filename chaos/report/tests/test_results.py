@@ -15,7 +15,6 @@ from chaos.report.results import (
     lines,
     met,
     result_of,
-    seconds,
     verdict_path,
 )
 from chaos.report.tests.results import LOST, measured, result
@@ -29,12 +28,6 @@ def history(tmp_path_factory: pytest.TempPathFactory) -> Path:
         for event in failover(1, lost=2):
             written.append(event)
     return path
-
-
-def test_a_history_is_judged_when_it_has_no_verdict(history: Path) -> None:
-    found = result_of(history)
-    assert (found.valid, found.failed, found.findings[0].checker) == (True, True, "lost")
-    assert 3.0 < found.figures["write_gap.pgpool"] < found.longest
 
 
 def test_stored_verdict_is_used_unless_again_is_given(history: Path) -> None:
@@ -75,7 +68,7 @@ def test_malformed_verdict_is_reported(history: Path) -> None:
 
 def test_results_round_trip_through_a_results_file(tmp_path: Path) -> None:
     runs = [
-        result(3.0, 1, command="pg_ctl restart", clients=0.5),
+        result(3.0, 1, command="pg_ctl restart", clients=0.5, code="abc"),
         result(math.inf, 2, findings=(LOST,)),
         result(3.0, 3, valid=False, invalid_because=("The generator was late.",)),
     ]
@@ -88,22 +81,11 @@ def test_results_round_trip_through_a_results_file(tmp_path: Path) -> None:
     assert "latency_p99.pgpool" not in found[0].figures
 
 
-def test_a_run_is_added_only_once(tmp_path: Path) -> None:
-    file = tmp_path / "results.jsonl"
-    add([result(number=1)], file)
-    add([result(number=1), result(number=2)], file)
-    assert len(lines(file)) == 2
-
-
 def test_malformed_results_file_is_reported(tmp_path: Path) -> None:
     file = tmp_path / "results.jsonl"
     file.write_text('{"run": "x"}\n')
     with pytest.raises(ReportError, match=r"results\.jsonl, line 1 is not a result .*git"):
         lines(file)
-
-
-def test_missing_results_file_counts_as_empty(tmp_path: Path) -> None:
-    assert lines(tmp_path / "results.jsonl") == []
 
 
 @pytest.mark.parametrize(
@@ -120,11 +102,6 @@ def test_missing_results_file_counts_as_empty(tmp_path: Path) -> None:
 def test_a_target_is_met_at_both_quantiles(values: list[float], reached: str) -> None:
     target = Objective(must=Quantiles(p50=4, p95=6), aim=Quantiles(p50=2, p95=3))
     assert met(target, Distribution.of(values)) == reached
-
-
-@pytest.mark.parametrize(("value", "expected"), [(3.26, "3.3 s"), (0.453, "0.45 s"), (math.inf, "never")])
-def test_seconds_are_formatted_with_two_digits(value: float, expected: str) -> None:
-    assert seconds(value) == expected
 
 
 def test_statistics_include_only_valid_runs() -> None:

@@ -1,0 +1,42 @@
+"""The pages say what results/ holds. A change to the code fails these tests only while the README calls it measured."""
+
+import re
+from pathlib import Path
+
+from chaos.bench import records, report
+from chaos.code_hash import REGENERATE, code_hash
+from chaos.experiment import load, names
+from chaos.report import results_page
+from chaos.report.results import summarise
+from prove import summary
+from prove.evidence import Recorded
+from prove.plan import Plan
+
+ROOT = Path(__file__).parents[2]
+RECORDED = Recorded.read(ROOT)
+REMEDY = f"run `{REGENERATE}`, which needs no cluster, and commit the result"
+
+
+def has(page, block):
+    return (ROOT / page).read_text() == report.between_markers(ROOT / page, block)
+
+
+def test_the_readme_says_so_if_it_quotes_results_of_older_code():
+    is_true = any(has("README.md", report.headline(RECORDED.bench, code)) for code in ("", code_hash(ROOT)))
+    assert is_true, f"the README's table is out of date, or of older code without saying so: {REMEDY}"
+
+
+def test_the_benchmark_and_results_pages_show_the_recorded_runs():
+    assert has(report.MANUAL, report.page(records.current(RECORDED.bench))), REMEDY
+    text, experiments = (
+        (ROOT / "docs/reference/results.md").read_text(),
+        {name: load(name) for name in names()},
+    )
+    [code] = re.findall(r"current code was `(\w+)`", text)
+    measured = summarise(RECORDED.experiments, experiments)
+    assert text == results_page.page(measured, results_page.known(), experiments, code), REMEDY
+
+
+def test_the_summary_hides_no_failure():
+    lines = (ROOT / summary.PAGE).read_text().splitlines()
+    assert set(summary.blemishes(Plan(RECORDED, RECORDED.newest_code() or "none", []))) <= set(lines), REMEDY

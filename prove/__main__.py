@@ -1,0 +1,210 @@
+"""The command line of `make prove`."""
+
+from __future__ import annotations
+
+import argparse
+import math
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from rich.console import Console
+
+from chaos.bench import records, report
+from chaos.bench.session import RECORDS
+from chaos.code_hash import code_hash
+from chaos.experiment import load, names
+from chaos.files import write_atomically
+from chaos.progress import FOUND, INVALID, PASSED, UNUSABLE, Progress
+from chaos.report import results_page
+from chaos.report.results import ReportError
+from chaos.settings import SettingsError, from_environment, locked
+from cluster.signals import interrupted_by_signals
+from e2e.support.results import ResultsError
+from prove import summary
+from prove.evidence import Recorded
+from prove.plan import LEFT_OUT, PARTS, Item, Plan
+from prove.runner import Runner
+
+INTERRUPTED = 130
+COLLECT_S = 600
+MAX_WITHOUT_RESULT = 3
+"""Stop after this many items in a row that gave no result, because then the machine is at fault."""
+LONG_TESTS = ("e2e", "chaos/tests/test_gke_on_kind.py", "-m", "full", "-k", f"not ({' or '.join(LEFT_OUT)})")
+
+
+def parser() -> argparse.ArgumentParser:
+    """Return the argument parser."""
+    top = argparse.ArgumentParser(
+        prog="make prove ARGS='...'",
+        usage="make prove ARGS='[--minutes N] [--again] [--list | --report] [NAME ...]'",
+        description="Run what results/ lacks for this checkout's code. This may recreate the cluster of `make up`.",
+        epilog="exit codes: 0 nothing has failed or was skipped, 1 something has, 2 bad input or no usable cluster, "
+        "3 an item gave no result, 130 interrupted",
+    )
+    add = top.add_argument
+    add(
+        "names",
+        nargs="*",
+        metavar="NAME",
+        help=f"a part ({', '.join(PARTS)}), or text in an item's or test's name",
+    )
+    add(
+        "--minutes",
+        type=float,
+        default=math.inf,
+        metavar="N",
+        help="start only what should end within N minutes",
+    )
+    add(
+        "--again",
+        action="store_true",
+        help="run only what has failed or was skipped; the earlier runs stay listed",
+    )
+    only = top.add_mutually_exclusive_group().add_argument
+    only(
+        "--list",
+        action="store_true",
+        help="show what would run and for how long; needs no cluster, writes nothing",
+    )
+    only("--report", action="store_true", help="regenerate the pages and show what is left; needs no cluster")
+    return top
+
+
+def long_tests(root: Path) -> list[str]:
+    """Return the node IDs of the long tests. Raises SettingsError."""
+    command = [sys.executable, "-m", "pytest", *LONG_TESTS, "--collect-only", "-q"]
+    done = subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=COLLECT_S, check=False)
+    if done.returncode:
+        raise SettingsError(
+            f"{done.stdout}{done.stderr}pytest cannot collect the long tests; fix the error above."
+        )
+    return [line for line in done.stdout.splitlines() if "::" in line]
+
+
+def publish(root: Path, code: str, tests: Sequence[str]) -> None:
+    """Add the runs of `make bench` that have a code hash to results/, and regenerate all pages from results/."""
+    local = records.read(root / "build" / "bench" / RECORDS)
+    report.publish([one for one in local if one.setup.code], root)
+    results_page.publish([], {name: load(name) for name in names()}, root)
+    write_atomically(root / summary.PAGE, summary.page(Recorded.read(root), code, tests))
+
+
+def work(
+    left: Callable[[], Sequence[Item]], runner: Runner, args: argparse.Namespace, progress: Progress
+) -> int:
+    """Run items until none is left that fits into the time. Return INVALID if one made no progress."""
+    until, exit_code, stuck = time.monotonic() + 60 * args.minutes, PASSED, 0
+    finished: set[tuple[str, str]] = set()
+
+    def following() -> Item | None:
+        fitting = (
+            one.within(until - time.monotonic()) for one in left() if (one.part, one.name) not in finished
+        )
+        return next((one for one in fitting if one.steps), None)
+
+    def runs_of(item: Item) -> int:
+        return sum(len(one.counted) for other in left() if other.part == item.part for one in other.evidence)
+
+    while stuck < MAX_WITHOUT_RESULT and following():
+        runner.prepare()
+        # Preparing the cluster has used up time.
+        if not (item := following()):
+            break
+        before = runs_of(item)
+        progress.step(
+            f"{item.part}: {item.name}, about {summary.minutes([item])} of {summary.minutes(left())} left"
+        )
+        runner.run(item)
+        stuck = stuck + 1 if runs_of(item) == before else 0
+        if stuck:
+            runner.require_new_cluster()
+            progress.step(f"{item.name} gave no result, and stays left")
+            exit_code = INVALID
+        if stuck or args.again:
+            finished.add((item.part, item.name))
+    return exit_code
+
+
+def _prove(args: argparse.Namespace, progress: Progress) -> int:
+    settings = from_environment()
+    root = settings.cluster.root
+    code = code_hash(root)
+    progress.step(f"code {code}; collecting the long tests")
+    plan = Plan(Recorded.read(root), code, long_tests(root), args.again)
+
+    def left() -> list[Item]:
+        return [item.matching(args.names) for item in replace(plan, recorded=Recorded.read(root)).items()]
+
+    _check_names(args.names, plan)
+    exit_code = PASSED
+    if args.list:
+        _list(left(), 60 * args.minutes)
+    else:
+        lock = settings.cluster.cache / "prove.lock"
+        with locked(
+            lock, SettingsError("`make prove` is already running; `ARGS=--list` shows what is left.")
+        ):
+            publish(root, code, plan.tests)
+            if not args.report:
+                try:
+                    exit_code = work(left, Runner(settings, code, progress), args, progress)
+                finally:
+                    publish(root, code, plan.tests)
+    verdict = _conclude(Plan(Recorded.read(root), code, plan.tests))
+    return PASSED if args.list or args.report else verdict or exit_code
+
+
+def _check_names(words: Sequence[str], plan: Plan) -> None:
+    """Raise SettingsError for a word that could never select anything."""
+    known = [*plan.tests, *(item.name for item in plan.items())]
+    for word in words:
+        if word not in PARTS and not any(word in name for name in known):
+            raise SettingsError(
+                f"No part, item or test is named {word}; `make prove ARGS=--list` shows them."
+            )
+
+
+def _list(items: Sequence[Item], seconds: float) -> None:
+    for item in items:
+        if (fitting := item.within(seconds)).steps:
+            seconds -= fitting.seconds
+            print(f"{fitting.seconds / 60:6.1f} min  {item.part}: {item.name}")
+
+
+def _conclude(plan: Plan) -> int:
+    """Print the state and the next command. Return FOUND if anything has failed or was skipped."""
+    items = plan.items()
+    is_red = any(one.state in ("failed", "skipped") for item in items for one in item.evidence)
+    print(f"\ncode {plan.code}\n{summary.report(plan)}\n")
+    if is_red:
+        print("next: `make prove ARGS=--again` repeats what has failed or was skipped")
+    if any(item.steps for item in items):
+        print("next: commit results/, docs/ and README.md; `make prove` continues, on any machine")
+    elif not is_red:
+        print("Complete, and everything has passed. next: commit results/, docs/ and README.md")
+    return FOUND if is_red else PASSED
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run the command and return its exit code."""
+    top = parser()
+    args = top.parse_intermixed_args(arguments)
+    if not args.minutes > 0:
+        top.error("--minutes must be greater than 0")
+    try:
+        with interrupted_by_signals():
+            return _prove(args, Progress(Console(highlight=False)))
+    except (ReportError, ResultsError, SettingsError, subprocess.TimeoutExpired) as error:
+        print(error, file=sys.stderr)
+        return UNUSABLE
+    except KeyboardInterrupt:
+        print("Interrupted. Finished runs are in results/, and `make prove` continues.", file=sys.stderr)
+        return INTERRUPTED
+
+
+if __name__ == "__main__":
+    sys.exit(main())

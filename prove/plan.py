@@ -1,0 +1,226 @@
+"""What `make prove` consists of, what is left of it, and how long that takes. It runs nothing."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from functools import cache
+from itertools import accumulate, groupby, pairwise
+
+from chaos.bench import plan as bench
+from chaos.campaign import SOAK
+from chaos.experiment import SHARE_TESTED, load, names
+from chaos.mutants.table import MUTANTS
+from chaos.report.results_page import MIN_RUNS_FOR_MEDIAN, known
+from prove.evidence import SEED, SHARE, TESTS, Evidence, Recorded
+
+PARTS = ("tests", "mutants", "experiments", "soak", "bench")
+SOAK_MINUTES = 120
+LEFT_OUT = ("quiet-hour", "nodes-busy")
+"""These experiments take 90 minutes, and only prolong `quiet` and `node-busy`."""
+START_S, PATRONI_S, ROUND_S = 15.0, 90.0, 90.0
+"""Seconds for starting a command, for installing and removing Patroni, and by which a soak's last round overruns."""
+TEST_S, MUTANT_S, RESTORING_MUTANT_S, RUN_S = 90.0, 150.0, 600.0, 60.0
+"""Guesses for what has no recorded duration."""
+FIXTURES_S = 5.0
+"""Added to a test's duration if that was recorded without its fixtures."""
+PAUSE_S = 900.0
+"""Two records that are further apart were not measured one after the other."""
+PYTEST = ("pytest", "-m", "full", "e2e/support")
+"""The folder has no tests. It makes pytest load e2e/conftest.py, and with it --results, for a test outside e2e/ too."""
+
+
+@dataclass(frozen=True)
+class Step:
+    """The smallest amount of work that is started: a test, a run, a benchmark's round, or a minute of the soak."""
+
+    seconds: float
+    name: str = ""
+    is_guess: bool = False
+
+
+@dataclass(frozen=True)
+class Item:
+    """A test module, a mutant, an experiment, the soak or a benchmark stage, with the steps that are left."""
+
+    part: str
+    name: str
+    evidence: Sequence[Evidence]
+    steps: Sequence[Step]
+    command: Callable[[Sequence[Step]], Sequence[str]]
+    """Given the first few steps, returns the arguments of `python -m` that run them."""
+    start_s: float = START_S
+
+    @property
+    def seconds(self) -> float:
+        """The estimated time of all steps."""
+        return self.start_s + sum(step.seconds for step in self.steps) if self.steps else 0.0
+
+    def within(self, seconds: float) -> Item:
+        """Return the item with only the steps that fit into this time."""
+        ends = accumulate(step.seconds for step in self.steps)
+        return replace(self, steps=self.steps[: sum(self.start_s + end <= seconds for end in ends)])
+
+    def matching(self, words: Sequence[str]) -> Item:
+        """Return the item with all steps if a word is its part or is in its name, else with the tests that match."""
+        if not words or any(word == self.part if word in PARTS else word in self.name for word in words):
+            return self
+        inner = [word for word in words if word not in PARTS]
+        return replace(self, steps=[step for step in self.steps if any(word in step.name for word in inner)])
+
+
+@dataclass(frozen=True)
+class Plan:
+    """Derives the items from the recorded results. With `again`, their steps repeat what failed or was skipped."""
+
+    recorded: Recorded
+    code: str
+    tests: Sequence[str]
+    """The node IDs of the long tests."""
+    again: bool = False
+
+    def items(self) -> list[Item]:
+        """Return all items, in the order in which they run."""
+        return [*self._tests(), *self._mutants(), *self._experiments(), *self._soak(), *self._bench()]
+
+    def _steps(self, evidence: Evidence, seconds: float | None, guess: float, name: str = "") -> list[Step]:
+        step = Step(guess if seconds is None else seconds, name, seconds is None)
+        return [step] * evidence.missing(again=self.again)
+
+    def _tests(self) -> Iterator[Item]:
+        took = {
+            row["test"]: row.get("seconds_with_fixtures", row["seconds"] + FIXTURES_S)
+            for row in self.recorded.tests
+            if row["outcome"] != "skipped"
+        }
+
+        def module(test: str) -> str:
+            return test.partition("::")[0]
+
+        def command(steps: Sequence[Step]) -> list[str]:
+            return [*PYTEST, *(step.name for step in steps), f"--results={TESTS}"]
+
+        for name, tests in groupby(sorted(self.tests, key=module), key=module):
+            evidence = [self.recorded.test(self.code, test) for test in tests]
+            steps = [s for one in evidence for s in self._steps(one, took.get(one.name), TEST_S, one.name)]
+            yield Item("tests", name, evidence, steps, command)
+
+    def _mutants(self) -> Iterator[Item]:
+        took = {one.mutant: one.took_s for one in self.recorded.mutants if one.word != "error"}
+        for name, mutant in MUTANTS.items():
+            evidence = self.recorded.mutant(self.code, name)
+            steps = self._steps(evidence, took.get(name), RESTORING_MUTANT_S if mutant.restores else MUTANT_S)
+            yield Item("mutants", name, [evidence], steps, _always("chaos", "mutants", name))
+
+    def _experiments(self) -> Iterator[Item]:
+        """Yield a series of each experiment with published figures, and one light run of every other."""
+        ordered = sorted(self.recorded.experiments, key=lambda one: one.began)
+        took = _medians((one.series.experiment, one.began, after.began) for one, after in pairwise(ordered))
+        as_tests = {_experiment_of(row["test"]): row["seconds"] for row in self.recorded.tests}
+        published = _published()
+        # `command` is for other database systems.
+        others = set(names()) - {*published, *LEFT_OUT, "command", *map(_experiment_of, self.tests)}
+        for name in (*published, *sorted(others)):
+            share, needed = (SHARE, MIN_RUNS_FOR_MEDIAN) if name in published else (SHARE_TESTED, 1)
+            evidence = self.recorded.experiment(self.code, name, share, needed)
+            done = sum(one.valid for one in self.recorded.series(self.code, name, share))
+            run = "chaos", "run", name, f"--share={share}", "--publish"
+
+            def command(steps: Sequence[Step], run: Sequence[str] = run, done: int = done) -> list[str]:
+                return [*run, f"--repeats={done + len(steps)}"]
+
+            steps = self._steps(evidence, took.get(name, as_tests.get(name)), _guess(name))
+            yield Item("experiments", name, [evidence], steps, command)
+
+    def _soak(self) -> Iterator[Item]:
+        soak = "chaos", "soak", f"--seed={SEED}", f"--share={SHARE}", "--publish"
+        rounds = self.recorded.soak_rounds(self.code)
+        for number, evidence in rounds.items():
+            steps = self._steps(evidence, ROUND_S, ROUND_S) if self.again else []
+            # A round that was only invalid is not repeated: a further round takes its place.
+            shown = replace(evidence, needed=1 if evidence.counted else 0)
+            yield Item(
+                "soak", evidence.name, [shown], steps, _always(*soak, f"--first={number}", "--rounds=1")
+            )
+        # A round that was repeated counts once.
+        runs = self.recorded.series(self.code, SOAK)
+        seconds = {
+            one.seed: one.seconds or 0.0 for one in runs if one.valid and (one.seed or 0) // 1000 == SEED
+        }
+        minutes = 0 if self.again else math.ceil(SOAK_MINUTES - sum(seconds.values()) / 60)
+
+        def command(steps: Sequence[Step]) -> list[str]:
+            return [*soak, f"--first={max(rounds, default=0) + 1}", f"--minutes={len(steps)}"]
+
+        yield Item("soak", "further rounds", [], [Step(60.0)] * minutes, command, START_S + ROUND_S)
+
+    def _bench(self) -> Iterator[Item]:
+        both, runs = (bench.OURS, bench.PATRONI), bench.HEADLINE_RUNS
+        for stage, cases in bench.HEADLINE.items():
+            yield self._stage(stage, {(case, who): runs for case in cases for who in both})
+        idle = {(bench.IDLE, who): 1 for who in both}
+        loads = {(load, route): bench.FEW_RUNS for load in bench.LOADS for route in bench.ROUTES}
+        yield self._stage(bench.OVERHEAD, idle | loads)
+
+    def _stage(self, stage: str, needed: Mapping[tuple[str, str], int]) -> Item:
+        """Return a benchmark stage, given the runs that each case and subject needs. Step N completes run N of all."""
+        ordered = sorted(self.recorded.bench, key=lambda one: one.at)
+        took = _medians(
+            ((one.stage, one.case, one.subject), last.at, one.at) for last, one in pairwise(ordered)
+        )
+        evidence = {
+            key: self.recorded.measurement(self.code, stage, *key, runs) for key, runs in needed.items()
+        }
+        valid = [
+            one
+            for one in ordered
+            if (one.setup.code, one.stage) == (self.code, stage) and not one.invalid_because
+        ]
+        rounds: dict[int, float] = {}
+        for key, one in evidence.items():
+            done = sum((record.case, record.subject) == key for record in valid)
+            for number in range(done + 1, done + one.missing(again=self.again) + 1):
+                rounds[number] = rounds.get(number, 0.0) + took.get((stage, *key), RUN_S)
+        cases = dict.fromkeys(case for (case, _), one in evidence.items() if one.missing(again=self.again))
+        faults = () if stage == bench.OVERHEAD else ("--faults", *cases)
+
+        def command(steps: Sequence[Step]) -> list[str]:
+            last = sorted(rounds)[len(steps) - 1]
+            runs = f"--runs={last}", f"--patroni-runs={last}"
+            return ["chaos", "bench", "--stages", stage, *faults, *runs, "--publish"]
+
+        steps = [Step(rounds[number]) for number in sorted(rounds)]
+        return Item("bench", stage, list(evidence.values()), steps, command, START_S + PATRONI_S)
+
+
+@cache
+def _published() -> list[str]:
+    return [one.experiment for one in known() if one.experiment not in ("", SOAK)]
+
+
+@cache
+def _guess(experiment: str) -> float:
+    return RUN_S + load(experiment).steady_s
+
+
+def _experiment_of(test: str) -> str:
+    """Return the experiment that a test does nothing but run, or ""."""
+    return test.partition("[")[2].removesuffix("]") if test.startswith("e2e/test_experiments.py::") else ""
+
+
+def _always(*arguments: str) -> Callable[[Sequence[Step]], Sequence[str]]:
+    return lambda steps: arguments
+
+
+def _medians(spans: Iterable[tuple[Hashable, str, str]]) -> dict[Hashable, float]:
+    """Return the median length of each key's time spans, which are given as two ISO 8601 times."""
+    found: dict[Hashable, list[float]] = {}
+    for key, first, last in spans:
+        if (
+            seconds := (datetime.fromisoformat(last) - datetime.fromisoformat(first)).total_seconds()
+        ) < PAUSE_S:
+            found.setdefault(key, []).append(seconds)
+    return {key: statistics.median(times) for key, times in found.items()}

@@ -1,0 +1,106 @@
+"""Runs the commands of `make prove`, each on a cluster that is healed and runs the checkout's code."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import sys
+from collections.abc import Sequence
+
+from chaos.bench.patroni import NAMESPACE, REMOVE_S
+from chaos.code_hash import code_hash, deployed_code
+from chaos.progress import Progress
+from chaos.settings import Settings, SettingsError, exclusive_lock, locked
+from cluster.kubectl import Kubectl
+from prove.plan import Item
+from prove.process import CLEAN_UP_S, run_to_end
+
+UP_S = 3600.0
+"""The timeout for `up`, which may have to build the node image."""
+OVERRUN, SPARE_S = 4, 1800.0
+"""An item is interrupted after this many times its estimate, plus these seconds."""
+TEST_IN_PROGRESS, NO_RESULT = NEED_NEW_CLUSTER = "a test was interrupted", "an item gave no result"
+
+
+class Runner:
+    """Runs items. A note on the machine tells the next start if the last item did not end well."""
+
+    def __init__(self, settings: Settings, code: str, progress: Progress) -> None:
+        self._settings, self._code, self._progress = settings, code, progress
+        self._note = settings.cluster.cache / "prove.unfinished"
+        self._is_prepared = False
+
+    def prepare(self) -> None:
+        """Make the cluster run the code hash, without faults. Raises SettingsError."""
+        cluster = self._settings.cluster
+        if code_hash(cluster.root) != self._code:
+            raise SettingsError("The code has changed since the start; run `make prove` again.")
+        if self._is_prepared and self._runs_the_code():
+            return
+        lock = cluster.cache / "e2e.lock"
+        with (
+            exclusive_lock(self._settings),
+            locked(lock, SettingsError(f"A test holds {lock}; wait for it.")),
+        ):
+            note = self._note.read_text() if self._note.exists() else ""
+        # An interrupted test can leave anything behind: namespaces, roles, rotated passwords.
+        if note in NEED_NEW_CLUSTER or not self._repair():
+            if not note:
+                raise SettingsError(
+                    "The cluster does not run this code; fix the error above, or run `make down`."
+                )
+            self._progress.step(f"recreating the cluster, because {note}")
+            # Docker cannot remove a node whose disk is stalled.
+            self._heal()
+            if self._python(["cluster", "down"], CLEAN_UP_S):
+                raise SettingsError("The cluster cannot be deleted; fix the error above.")
+            self._note.unlink()
+            if not self._repair():
+                raise SettingsError("A new cluster does not run this code either; fix the error above.")
+        self._note.unlink(missing_ok=True)
+        self._is_prepared = True
+
+    def run(self, item: Item) -> None:
+        """Run an item's steps. Their outcomes are in results/ afterwards."""
+        root, is_test = self._settings.cluster.root, item.part == "tests"
+        self._note.write_text(TEST_IN_PROGRESS if is_test else f"{item.name} was interrupted")
+        exit_code = self._python(item.command(item.steps), OVERRUN * item.seconds + SPARE_S)
+        self._is_prepared = exit_code == 0
+        if self._is_prepared:
+            self._note.unlink()
+        elif exit_code == 1:
+            self._note.write_text(f"{item.name} failed")
+        if is_test and exit_code and (root / "build" / "e2e-logs").is_dir():
+            # The next pytest command deletes these logs.
+            shutil.copytree(root / "build" / "e2e-logs", root / "build" / "prove", dirs_exist_ok=True)
+            self._progress.note("the logs of failed tests are in build/prove/")
+
+    def require_new_cluster(self) -> None:
+        """Have the cluster recreated before the next item, because it may be why the last one gave no result."""
+        self._note.write_text(NO_RESULT)
+        self._is_prepared = False
+
+    def _repair(self) -> bool:
+        """Heal, deploy, and return whether the cluster then runs the code hash."""
+        is_healed = self._heal()
+        if self._python(["cluster", "up"], UP_S):
+            return False
+        # After a restart of the machine, only `up` starts Docker, which healing needs.
+        return (is_healed or self._heal()) and self._runs_the_code()
+
+    def _heal(self) -> bool:
+        """Undo leftover faults and mutants, and remove a leftover Patroni. Return whether that succeeded."""
+        cluster = self._settings.cluster
+        if not cluster.kubeconfig.exists():
+            return True
+        if self._python(["chaos", "heal"], CLEAN_UP_S):
+            return False
+        delete = "delete", "namespace", NAMESPACE, "--ignore-not-found"
+        return Kubectl(cluster.kubectl).try_run(*delete, timeout_s=REMOVE_S) is not None
+
+    def _runs_the_code(self) -> bool:
+        return deployed_code(self._settings.cluster, self._progress.note) == self._code
+
+    def _python(self, arguments: Sequence[str], timeout_s: float) -> int:
+        self._progress.note(f"python -m {shlex.join(arguments)}"[:200])
+        return run_to_end([sys.executable, "-m", *arguments], self._settings.cluster.root, timeout_s)

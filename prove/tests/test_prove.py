@@ -1,0 +1,105 @@
+"""What is left, what counts as failed, and how an interruption ends a command."""
+
+import subprocess
+import sys
+from argparse import Namespace
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from chaos.bench.tests.made import SETUP, runs
+from chaos.cli import _parser
+from chaos.progress import SILENT
+from chaos.report.tests.results import LOST, result
+from prove import summary
+from prove.__main__ import work
+from prove.evidence import Evidence, Recorded, Run
+from prove.plan import Plan
+
+WORDS = {"p": "passed", "f": "failed", "s": "skipped", "i": "invalid"}
+TESTS = ["a.py::x", "a.py::y", "b.py::z"]
+
+
+def row(test, outcome, code="new"):
+    return {"test": test, "outcome": outcome, "code": code, "seconds": 595, "at": "2026"}
+
+
+def commands(recorded, *names, again=False):
+    items = [one.matching(names) for one in Plan(recorded, "new", TESTS, again).items()]
+    found = [one.command(one.steps) for one in items if one.steps]
+    assert all(_parser("chaos").parse_args(words[1:]) for words in found if words[0] == "chaos")
+    return " ".join(word for words in found for word in words)
+
+
+@pytest.mark.parametrize(
+    ("letters", "needed", "expected"),
+    [
+        ("i", 1, ("left", 1, 0)),
+        ("s", 1, ("skipped", 0, 1)),
+        ("fs", 1, ("failed", 0, 1)),
+        ("fp", 1, ("passed", 0, 0)),
+        ("pfp", 5, ("failed", 2, 4)),
+    ],
+)
+def test_state_and_missing_runs(letters, needed, expected):
+    one = Evidence("x", [Run(WORDS[letter]) for letter in letters], needed)
+    assert (one.state, one.missing(again=False), one.missing(again=True)) == expected
+
+
+def test_each_part_resumes_after_the_runs_of_this_code():
+    own = {"code": "new", "clients": 0.5}
+    soak = [
+        result(experiment="soak", seed=1001 + n, seconds=600, findings=(LOST,) * n, **own) for n in (0, 1)
+    ]
+    elsewhere = replace(SETUP, code="new", processor="other")
+    recorded = Recorded(
+        tests=[row("a.py::x", "failed"), row("a.py::y", "passed", "old"), row("b.py::z", "passed")],
+        experiments=[result(**own), result(code="old"), *soak],
+        bench=[
+            one
+            for who in ("kube-flask", "Patroni")
+            for one in runs("pod-lost", who, [1] * 20, setup=elsewhere)
+        ],
+    )
+    assert "support a.py::y --results" in commands(recorded, "tests")
+    assert "--repeats=5" in commands(recorded, "pod-lost")
+    assert commands(recorded, "soak").endswith("--first=3 --minutes=100")
+    assert "--faults postmaster-killed node-drained node-killed node-cut --runs=10" in commands(
+        recorded, "bench"
+    )
+    again = commands(recorded, again=True)
+    assert "support a.py::x --results=results/e2e-full.json chaos soak" in again
+    assert again.endswith("--first=2 --rounds=1")
+
+
+def test_a_failure_stays_on_the_page_after_a_pass_a_rename_and_a_new_commit():
+    rows = [row("gone.py::x", "failed"), row("gone.py::x", "passed"), row("a.py::y", "skipped")]
+    page = summary.page(Recorded(tests=rows), "newer", TESTS)
+    assert "`gone.py::x`: **passed after a failure.** Runs: 1 failed, 1 passed." in page
+    assert "`a.py::y`: **skipped, which is not a pass.**" in page
+
+
+@pytest.mark.parametrize(("minutes", "started", "exit_code"), [(5, [], 0), (15, ["a.py::x", "a.py::y"], 3)])
+def test_only_what_fits_starts_and_an_item_without_a_result_is_not_repeated(minutes, started, exit_code):
+    rows, seen = [row(test, "passed", "old") for test in TESTS], []
+
+    def run(item):
+        seen.extend(step.name for step in item.steps)
+        rows.append(row("a.py::x", "passed", "new" if len(seen) == 1 else ""))
+
+    def left():
+        return [one.matching(["a.py"]) for one in Plan(Recorded(tests=rows), "new", TESTS).items()]
+
+    stub = SimpleNamespace(prepare=lambda: None, run=run, require_new_cluster=lambda: None)
+    assert (work(left, stub, Namespace(minutes=minutes, again=False), SILENT), seen) == (exit_code, started)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs setpriv")
+@pytest.mark.parametrize("name", ["TERM", "KILL"])
+def test_the_command_cleans_up_however_its_parent_is_stopped(name):
+    child = f"trap 'echo healed; exit' INT; kill -{name} $PPID; for i in $(seq 600); do sleep 0.1; done"
+    parent = f"""from cluster.signals import interrupted_by_signals; from prove.process import run_to_end
+with interrupted_by_signals(): run_to_end(["sh", "-c", {child!r}], ".", 100)"""
+    done = subprocess.run([sys.executable, "-c", parent], capture_output=True, text=True, check=False)
+    assert done.stdout == "healed\n"
