@@ -121,8 +121,13 @@ class Plan:
         took = _medians((one.series.experiment, one.began, after.began) for one, after in pairwise(ordered))
         as_tests = {_experiment_of(row["test"]): row["seconds"] for row in self.recorded.tests}
         published = _published()
+        tested = {
+            name
+            for name in map(_experiment_of, self.tests)
+            if not self.recorded.series(self.code, name, SHARE_TESTED)
+        }
         # `command` is for other database systems.
-        others = set(names()) - {*published, *LEFT_OUT, "command", *map(_experiment_of, self.tests)}
+        others = set(names()) - {*published, *LEFT_OUT, "command", *tested}
         for name in (*published, *sorted(others)):
             share, needed = (SHARE, MIN_RUNS_FOR_MEDIAN) if name in published else (SHARE_TESTED, 1)
             evidence = self.recorded.experiment(self.code, name, share, needed)

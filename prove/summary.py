@@ -25,7 +25,7 @@ def counts(items: Sequence[Item]) -> str:
     rows = []
     for part in (*PARTS, "all"):
         own = [item for item in items if part in (item.part, "all")]
-        states = Counter(one.state for item in own for one in item.evidence if one.needed)
+        states = Counter[str](one.state for item in own for one in item.evidence if one.needed)
         guessed = sum(step.seconds for item in own for step in item.steps if step.is_guess)
         time = minutes(own) + (f", {guessed / 60:.0f} of them guessed" if guessed else "")
         rows.append((part, *(str(states[state]) for state in STATES), time))

@@ -27,15 +27,17 @@ def bench(settings: Settings, progress: Progress, args: argparse.Namespace) -> i
     folder = root / "build" / "bench"
     # Fail before hours of measuring if the records cannot be read.
     records.read(folder / RECORDS)
+    code = ""
     if not args.report:
         prefer_this_process()
         allow_many_connections()
         with exclusive_lock(settings), KubeFlask(settings.cluster) as ours:
-            _measure(settings, ours, progress, args)
+            code = _measure(settings, ours, progress, args)
     shown = records.current(records.read(folder / RECORDS))
     progress.step(f"writing {folder / report.PAGE} and {folder / report.CHART}")
     if args.publish:
-        report.publish(records.read(folder / RECORDS), root)
+        # Measuring the checkout's code must not publish earlier trials with other settings.
+        report.publish([one for one in records.read(folder / RECORDS) if one.setup.code or not code], root)
     if shown or not args.publish:
         progress.note(report.write(shown, folder))
     if args.publish:
@@ -47,7 +49,8 @@ def bench(settings: Settings, progress: Progress, args: argparse.Namespace) -> i
     return FOUND if any(one.findings for one in shown if one.subject == OURS) else PASSED
 
 
-def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argparse.Namespace) -> None:
+def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argparse.Namespace) -> str:
+    """Run the missing measurements, and return the code hash that they recorded."""
     cluster, facts = settings.cluster, ours.facts()
     progress.note("\n".join(ours.heal()))
     wait_healthy([ours], progress)
@@ -77,6 +80,7 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
     if SIZE in args.stages:
         for gigabytes in sorted(set(args.gigabytes)):
             Sized(session, ours, kubectl, gigabytes).measure(few)
+    return code
 
 
 def measure_faults(

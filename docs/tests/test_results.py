@@ -28,10 +28,8 @@ def test_the_readme_says_so_if_it_quotes_results_of_older_code():
 
 def test_the_benchmark_and_results_pages_show_the_recorded_runs():
     assert has(report.MANUAL, report.page(records.current(RECORDED.bench))), REMEDY
-    text, experiments = (
-        (ROOT / "docs/reference/results.md").read_text(),
-        {name: load(name) for name in names()},
-    )
+    text = (ROOT / "docs/reference/results.md").read_text()
+    experiments = {name: load(name) for name in names()}
     [code] = re.findall(r"current code was `(\w+)`", text)
     measured = summarise(RECORDED.experiments, experiments)
     assert text == results_page.page(measured, results_page.known(), experiments, code), REMEDY
