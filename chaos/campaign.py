@@ -21,7 +21,7 @@ from chaos.experiment import Experiment, FaultStep
 from chaos.progress import Progress, RunError
 from chaos.report.results import Result, Series, add, lines, of_verdict, unique, verdict_path
 from chaos.run import run_experiment
-from chaos.targets.target import Target
+from chaos.targets.target import Target, TargetError
 
 MAX_CONSECUTIVE_INVALID = 3
 """Give up after this many consecutive invalid runs: the machine is too busy, or a fault cannot be healed."""
@@ -79,7 +79,7 @@ class Campaign:
             path = new_history(self.folder)
             try:
                 verdict = run_once(path)
-            except RunError as error:
+            except (RunError, TargetError) as error:
                 self.save_unfinished(path, str(error))
                 raise
             self.save(path, verdict)
@@ -132,8 +132,10 @@ def rounds(
         this, began = experiment.with_faults(steps), time.monotonic()
         try:
             verdict = run_experiment(target, this, path, 1000 * seed + number, progress)
-        except RunError as error:
+        except (RunError, TargetError) as error:
             campaign.save_unfinished(path, str(error), 1000 * seed + number)
+            if isinstance(error, TargetError):
+                raise
             yield Round(number, steps, path, None, str(error))
             failed += 1
             if failed == MAX_CONSECUTIVE_INVALID:

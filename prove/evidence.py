@@ -10,6 +10,7 @@ from typing import Literal
 
 from chaos.bench import records, report
 from chaos.bench.plan import OURS
+from chaos.bench.session import UNFINISHED
 from chaos.campaign import SOAK
 from chaos.mutants import run as mutants
 from chaos.report import results, results_page
@@ -19,7 +20,10 @@ TESTS = Path("results", "e2e-full.json")
 SHARE = 0.5
 """The fraction of the clients in the soak and in published series. Two cores are too slow for all."""
 SEED = 1
-SEVERE = {"lost", "health"}
+SEVERE = {
+    *("lost", "duplicated", "unexpected", "shown-then-lost", "outside-newest-history"),
+    *("stale-read", "non-monotonic-read", "deposed-answer", "health"),
+}
 """Findings that count as a failure even in an invalid run, because a busy machine is no excuse for them."""
 State = Literal["passed", "failed", "skipped", "left"]
 
@@ -123,7 +127,9 @@ class Recorded:
     def measurement(self, code: str, stage: str, case: str, subject: str, needed: int) -> Evidence:
         """Return the evidence of one of the benchmark's measurements. Findings in Patroni's runs do not fail it."""
         runs = [
-            _judged(one.findings if subject == OURS else (), one.invalid_because)
+            Run("failed", " ".join(one.invalid_because))
+            if subject == OURS and UNFINISHED in one.invalid_because
+            else _judged(one.findings if subject == OURS else (), one.invalid_because)
             for one in self.bench
             if (one.setup.code, one.stage, one.case, one.subject) == (code, stage, case, subject)
         ]
@@ -139,5 +145,5 @@ def _run_of(result: results.Result) -> Run:
 
 def _judged(checkers: Sequence[str], invalid_because: Sequence[str]) -> Run:
     if invalid_because and SEVERE.isdisjoint(checkers):
-        return Run("invalid", " ".join(invalid_because))
+        return Run("invalid", " ".join((*invalid_because, *(f"Found: {name}." for name in checkers))))
     return Run("failed", ", ".join(checkers)) if checkers else Run("passed")

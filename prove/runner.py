@@ -5,13 +5,17 @@ from __future__ import annotations
 import shlex
 import shutil
 import sys
+import time
 from collections.abc import Sequence
+from datetime import UTC, datetime
 
 from chaos.bench.patroni import NAMESPACE, REMOVE_S
 from chaos.code_hash import code_hash, deployed_code
 from chaos.progress import Progress
 from chaos.settings import Settings, SettingsError, exclusive_lock, locked
 from cluster.kubectl import Kubectl
+from e2e.support.results import Row, add, kept
+from prove.evidence import TESTS
 from prove.plan import Item
 from prove.process import CLEAN_UP_S, run_to_end
 
@@ -64,7 +68,11 @@ class Runner:
         """Run an item's steps. Their outcomes are in results/ afterwards."""
         root, is_test = self._settings.cluster.root, item.part == "tests"
         self._note.write_text(TEST_IN_PROGRESS if is_test else f"{item.name} was interrupted")
-        exit_code = self._python(item.command(item.steps), OVERRUN * item.seconds + SPARE_S)
+        limit_s, began = OVERRUN * item.seconds + SPARE_S, time.monotonic()
+        before = kept(root / TESTS)
+        exit_code = self._python(item.command(item.steps), limit_s)
+        if is_test and exit_code and time.monotonic() - began >= limit_s:
+            self._record_hung_test(item, before, limit_s)
         self._is_prepared = exit_code == 0
         if self._is_prepared:
             self._note.unlink()
@@ -74,6 +82,15 @@ class Runner:
             # The next pytest command deletes these logs.
             shutil.copytree(root / "build" / "e2e-logs", root / "build" / "prove", dirs_exist_ok=True)
             self._progress.note("the logs of failed tests are in build/prove/")
+
+    def _record_hung_test(self, item: Item, before: Sequence[Row], limit_s: float) -> None:
+        """Record the test that the timeout interrupted as failed, or a later pass would hide that it hung."""
+        path = self._settings.cluster.root / TESTS
+        ended = {row["test"] for row in kept(path) if row not in before}
+        if hung := next((step for step in item.steps if step.name not in ended), None):
+            at, why = f"{datetime.now(UTC):%Y-%m-%d %H:%M}", f"its module did not end within {limit_s:.0f} s"
+            failed = {"test": hung.name, "outcome": "failed", "at": at, "seconds": hung.seconds}
+            add(path, failed | {"code": self._code, "why": why})
 
     def require_new_cluster(self) -> None:
         """Have the cluster recreated before the next item, because it may be why the last one gave no result."""

@@ -18,9 +18,11 @@ from chaos.checkers.verdict import Verdict
 from chaos.deadlines import DEADLINES
 from chaos.observers.watch import health_problems
 from chaos.progress import HEAL, Progress, RunError
-from chaos.targets.target import wait_until
+from chaos.targets.target import TargetError, wait_until
 
 RECORDS = "records.jsonl"
+UNFINISHED = "The run could not be completed."
+"""The first reason of such a run, which is recorded as invalid so that it stays visible."""
 
 
 @dataclass(frozen=True)
@@ -91,7 +93,11 @@ class Session:
             )
             self.progress.step(f"{stage} {done + 1} of {len(todo)}{left}: {case}, {subject}, run {number}")
             for _ in range(MAX_CONSECUTIVE_INVALID):
-                outcome = measure(case, subject)
+                try:
+                    outcome = measure(case, subject)
+                except (RunError, TargetError) as error:
+                    self.save(stage, case, subject, Outcome({}, "", invalid_because=(UNFINISHED, str(error))))
+                    raise
                 self.save(stage, case, subject, outcome)
                 if not outcome.invalid_because:
                     break

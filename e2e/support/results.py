@@ -12,7 +12,7 @@ import pytest
 
 from chaos.files import write_atomically
 
-__all__ = ["Recorder", "ResultsError", "Row", "kept", "merged"]
+__all__ = ["Recorder", "ResultsError", "Row", "add", "kept", "merged"]
 
 Row = dict[str, Any]
 WHY_LENGTH = 300
@@ -23,9 +23,9 @@ class ResultsError(ValueError):
 
 
 class Recorder:
-    """A pytest plugin that saves each test's row as soon as the test has ended. An interrupted test gets none."""
+    """A pytest plugin that saves each test's row as soon as the test has ended."""
 
-    def __init__(self, path: Path, version: Callable[[], str], code: str = "") -> None:
+    def __init__(self, path: Path, version: Callable[[], str], code: Callable[[], str] = str) -> None:
         self._path, self._version, self._code = path, version, code
         self._reports: list[pytest.TestReport] = []
 
@@ -33,8 +33,21 @@ class Recorder:
         """Collect the reports of a test's setup, call and teardown, and save them after the last."""
         self._reports.append(report)
         if report.when == "teardown":
-            new, self._reports = row(self._reports, self._version(), self._code), []
-            write_atomically(self._path, json.dumps(merged(kept(self._path), new), indent=2) + "\n")
+            self._save()
+
+    def pytest_sessionfinish(self) -> None:
+        """Save a test that was interrupted in its teardown if it had failed. Other interrupted tests get no row."""
+        if any(report.failed for report in self._reports):
+            self._save()
+
+    def _save(self) -> None:
+        add(self._path, row(self._reports, self._version(), self._code()))
+        self._reports = []
+
+
+def add(path: Path, new: Row) -> None:
+    """Add a row to a results file. Raises ResultsError."""
+    write_atomically(path, json.dumps(merged(kept(path), new), indent=2) + "\n")
 
 
 def row(reports: Sequence[pytest.TestReport], version: str, code: str) -> Row:

@@ -12,7 +12,8 @@ from chaos.bench.tests.made import SETUP, runs
 from chaos.cli import _parser
 from chaos.progress import SILENT
 from chaos.report.tests.results import LOST, result
-from prove import summary
+from e2e.support.results import add
+from prove import runner, summary
 from prove.__main__ import work
 from prove.evidence import Evidence, Recorded, Run
 from prove.plan import Plan
@@ -78,6 +79,18 @@ def test_a_failure_stays_on_the_page_after_a_pass_a_rename_and_a_new_commit():
     page = summary.page(Recorded(tests=rows), "newer", TESTS)
     assert "`gone.py::x`: **passed after a failure.** Runs: 1 failed, 1 passed." in page
     assert "`a.py::y`: **skipped, which is not a pass.**" in page
+
+
+def test_a_test_that_hangs_has_failed(tmp_path, monkeypatch):
+    def pass_one_and_hang(*_):
+        add(tmp_path / runner.TESTS, row("a.py::x", "passed"))
+        return 2
+
+    monkeypatch.setattr(runner, "SPARE_S", -1e6)
+    monkeypatch.setattr(runner, "run_to_end", pass_one_and_hang)
+    settings = SimpleNamespace(cluster=SimpleNamespace(root=tmp_path, cache=tmp_path))
+    runner.Runner(settings, "new", SILENT).run(Plan(Recorded(), "new", TESTS).items()[0])
+    assert [Recorded.read(tmp_path).test("new", test).state for test in TESTS] == ["passed", "failed", "left"]
 
 
 @pytest.mark.parametrize(("minutes", "started", "exit_code"), [(5, [], 0), (15, ["a.py::x", "a.py::y"], 3)])
