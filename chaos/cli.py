@@ -31,6 +31,7 @@ from chaos.experiment import (
     ExperimentError,
     PgbenchLoad,
     load,
+    names,
 )
 from chaos.history import stream
 from chaos.progress import (
@@ -144,7 +145,9 @@ def _target(context: CommandContext, args: argparse.Namespace) -> Target:
     from chaos.targets.clients import role_of
     from chaos.targets.kind import KindTarget
 
-    code = "" if args.command == "heal" else deployed_code(settings.cluster, say)
+    # A run with another bound, or of a user's file, can have a shipped experiment's name. It must not count as one.
+    is_custom = args.command == "run" and (args.bound or args.experiment not in names())
+    code = "" if is_custom or args.command == "heal" else deployed_code(settings.cluster, say)
     return KindTarget(settings.cluster, role_of(args.user, args.database, args.secret), code)
 
 
@@ -243,7 +246,7 @@ def _campaign_of(
         return Campaign(series, settings.build, settings.results, settings.published)
     if not series.code:
         raise SettingsError(
-            "--publish needs the cluster of a plain `make up` of this checkout; run that first."
+            "--publish needs a shipped experiment without --bound, after a plain `make up` of this checkout."
         )
     return Campaign(series, settings.build, settings.published)
 

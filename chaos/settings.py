@@ -38,7 +38,7 @@ class Settings:
 
     @property
     def published(self) -> Path:
-        """The committed results, which only `chaos report --publish` writes."""
+        """The committed results, which only the option --publish writes."""
         return self.cluster.root / "results" / "results.jsonl"
 
     @property
