@@ -41,7 +41,7 @@ def parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(
         prog="make prove ARGS='...'",
         usage="make prove ARGS='[--minutes N] [--again] [--list | --report] [NAME ...]'",
-        description="Run what results/ lacks for this checkout's code. This may recreate the cluster of `make up`.",
+        description="Run what results/ lacks for this checkout's code. This may delete the kind cluster's data.",
         epilog="exit codes: 0 nothing has failed or was skipped, 1 something has, 2 bad input or no usable cluster, "
         "3 an item gave no result, 130 interrupted",
     )
@@ -150,6 +150,7 @@ def _prove(args: argparse.Namespace, progress: Progress) -> int:
         ):
             publish(root, code, plan.tests)
             if not args.report:
+                progress.step(f"this may delete the kind cluster {settings.cluster.name} and all its data")
                 try:
                     exit_code = work(left, Runner(settings, code, progress), args, progress)
                 finally:
