@@ -356,6 +356,7 @@ def _svg(figure: Figure, label: str, prefix: str) -> str:
 
 CONNECTION = re.compile(r'"[^"]*\bhost=([\w-]+)[^"]*"')
 FULL_NAME = re.compile(r"\b([a-z][\w-]*)\.[\w-]+\.[\w-]+\.svc(?:\.[\w-]+)*(?:\(\d+\))?")
+# FACTS, OBJECT and `_pool` match only histories of older releases. Today's agents log sentences instead.
 FACTS = re.compile(r" from LocalData\(.*?\) and (?=[\w-]+=|$)")
 OBJECT = re.compile(r"^ha\.(?:pg)?pool[^{]*?(?P<what>seen|decision) (?P<raw>\{.*\})$")
 STATE_CHANGE = re.compile(

@@ -196,6 +196,8 @@ CUT = 'ha.pool WARNING: decision {"at": "2026'
         (SEEN, "pooler agent: sees primary none; pgpool has postgres-0, down postgres-1", False),
         (ATTACH, "pooler agent: decision attach postgres-1: postgres-1 streams and is down in pgpool", True),
         (CUT, CUT, True),
+        (*["WARNING ha.pool: decision attach postgres-1: it streams (rule 7)"] * 2, True),
+        (*["ha.pool: postgres-1 is primary of epoch 2; pgpool has no primary"] * 2, False),
         ('ha.pool: seen {"view": 1}', 'ha.pool: seen {"view": 1}', False),
         ("anything else", "anything else", False),
     ],
