@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -116,7 +116,7 @@ def waiting(count: int) -> dict[int, int]:
     return found
 
 
-def check_a_transaction_finishes_and_the_next_waits(gate: SessionGate) -> None:
+def check_a_transaction_finishes_and_the_next_waits(gate: SessionGate, _: Path) -> None:
     with (
         closing(Raw()) as raw,
         closing(connect(port=READ_PORT)) as reader,
@@ -135,7 +135,7 @@ def check_a_transaction_finishes_and_the_next_waits(gate: SessionGate) -> None:
         assert not is_quiet(gate, 0)
 
 
-def check_a_pipeline_stops_between_transactions(gate: SessionGate) -> None:
+def check_a_pipeline_stops_between_transactions(gate: SessionGate, _: Path) -> None:
     with closing(Raw()) as raw:
         raw.replies(query("BEGIN"), WITHIN_S)
         with paused(gate):
@@ -147,7 +147,7 @@ def check_a_pipeline_stops_between_transactions(gate: SessionGate) -> None:
         assert b"held" in raw.replies(b"", WITHIN_S)
 
 
-def check_an_unfinished_request_is_not_stopped(gate: SessionGate) -> None:
+def check_an_unfinished_request_is_not_stopped(gate: SessionGate, _: Path) -> None:
     with closing(Raw()) as raw, closing(Raw()) as copier:
         raw.replies(PARSE + EXECUTE + message(b"H"))
         copier.replies(query("CREATE TEMP TABLE t (n int); COPY t FROM STDIN"))
@@ -158,7 +158,7 @@ def check_an_unfinished_request_is_not_stopped(gate: SessionGate) -> None:
             assert is_quiet(gate)
 
 
-def check_what_follows_a_check_is_served(gate: SessionGate) -> None:
+def check_what_follows_a_check_is_served(gate: SessionGate, _: Path) -> None:
     in_transaction = [query("BEGIN"), query(";"), query("ROLLBACK")]
     firsts = [
         [query("SELECT 1 FROM pg_sleep(0.5)")],
@@ -183,7 +183,7 @@ def check_what_follows_a_check_is_served(gate: SessionGate) -> None:
                 assert is_quiet(gate)
 
 
-def check_a_client_that_leaves_frees_its_slot(gate: SessionGate) -> None:
+def check_a_client_that_leaves_frees_its_slot(gate: SessionGate, _: Path) -> None:
     with paused(gate):
         for _ in range(SETTINGS.pgpool.num_init_children + 2):
             with socket.create_connection((servers.POOLER, servers.PORT)) as client:
@@ -288,7 +288,7 @@ def check_a_switchover(gate: SessionGate, folder: Path) -> None:
         assert value(session, "SELECT count(*) FROM written") == pool.committed
 
 
-def check_the_wait_ends(gate: SessionGate) -> None:
+def check_the_wait_ends(gate: SessionGate, _: Path) -> None:
     elect(gate, None, 2)
     began = time.monotonic()
     assert "the primary cannot be reached" in refusal(connect_timeout="60")
@@ -301,7 +301,7 @@ def check_the_wait_ends(gate: SessionGate) -> None:
     elect(gate, 1, 3)
 
 
-def check_termination(gate: SessionGate) -> None:
+def check_termination(gate: SessionGate, _: Path) -> None:
     with closing(Raw()) as raw, closing(connect(port=READ_PORT)) as idle:
         raw.replies(query("BEGIN"), WITHIN_S)
         gate.close_sessions()
@@ -316,27 +316,31 @@ def check_termination(gate: SessionGate) -> None:
     assert "the primary cannot be reached" in refusal()
 
 
-def main() -> None:
+CHECKS = (
+    check_a_transaction_finishes_and_the_next_waits,
+    check_a_pipeline_stops_between_transactions,
+    check_an_unfinished_request_is_not_stopped,
+    check_what_follows_a_check_is_served,
+    check_a_client_that_leaves_frees_its_slot,
+    check_a_wrong_login_does_not_wait,
+    check_a_switchover,
+    check_the_wait_ends,
+    check_termination,
+)
+
+
+def run_checks(checks: Sequence[Callable[[SessionGate, Path], None]], **overrides: str) -> None:
+    """Run the checks in order on one set of servers. `overrides` changes pgpool's configuration."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         gate, log = SessionGate(SETTINGS, folder), folder / "pgpool.log"
         elect(gate, 0, 1)
-        with servers.running(folder, log):
+        with servers.running(folder, log, **overrides):
             with closing(connect()) as session:
                 value(session, "GRANT CREATE ON SCHEMA public TO monitor")
             try:
-                for check in (
-                    check_a_transaction_finishes_and_the_next_waits,
-                    check_a_pipeline_stops_between_transactions,
-                    check_an_unfinished_request_is_not_stopped,
-                    check_what_follows_a_check_is_served,
-                    check_a_client_that_leaves_frees_its_slot,
-                    check_a_wrong_login_does_not_wait,
-                    lambda gate: check_a_switchover(gate, folder),
-                    check_the_wait_ends,
-                    check_termination,
-                ):
-                    check(gate)
+                for check in checks:
+                    check(gate, folder)
                     print("passed:", check.__name__)
             except BaseException:
                 print(log.read_text(errors="replace")[-4000:])
@@ -345,4 +349,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    run_checks(CHECKS)

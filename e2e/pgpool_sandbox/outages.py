@@ -2,13 +2,11 @@
 
 import select
 import subprocess
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-from e2e.pgpool_sandbox import servers
 from e2e.pgpool_sandbox.drains import (
     SETTLE_S,
     WITHIN_S,
@@ -18,10 +16,10 @@ from e2e.pgpool_sandbox.drains import (
     paused,
     query,
     refusal,
+    run_checks,
     value,
     waiting,
 )
-from e2e.pgpool_sandbox.reports import reports
 from e2e.pgpool_sandbox.servers import READ_PORT, SETTINGS, connect
 from ha.pgpool.pcp import Pcp
 from ha.pgpool.session_gate import SessionGate
@@ -122,21 +120,5 @@ CHECKS = (
 )
 
 
-def main() -> None:
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        gate, log = SessionGate(SETTINGS, folder), folder / "pgpool.log"
-        elect(gate, 0, 1)
-        with servers.running(folder, log, search_primary_node_timeout=str(SEARCH_S)):
-            try:
-                for check in CHECKS:
-                    check(gate, folder)
-                    print("passed:", check.__name__)
-            except BaseException:
-                print(log.read_text(errors="replace")[-4000:])
-                raise
-            assert not list(reports(log.read_text(errors="replace")))
-
-
 if __name__ == "__main__":
-    main()
+    run_checks(CHECKS, search_primary_node_timeout=str(SEARCH_S))
