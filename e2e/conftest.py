@@ -69,7 +69,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--runs",
         type=int,
         default=1,
-        help="repeats dead nodes (test_applications.py) and test_checking_pools.py",
+        help="how often the tests that measure downtime repeat their fault, switch or upgrade",
     )
 
 

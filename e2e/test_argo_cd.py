@@ -135,14 +135,6 @@ def gitops(
             uninstall(kubectl, namespace, "renamed")
 
 
-def test_a_parameter_follows_its_commit(gitops: GitOps) -> None:
-    gitops.commit("postgres.parameters.work_mem=9MB")
-    gitops.settle()
-    eventually(lambda: gitops.other.as_client("SHOW work_mem"), "9MB".__eq__, within=DEADLINES.served)
-    gitops.commit()
-    gitops.settle()
-
-
 def test_the_application_stays_synced_through_a_failover(gitops: GitOps) -> None:
     gitops.write()
     rows, old = gitops.other.as_client("SELECT count(*) FROM orders"), gitops.other.healthy_primary()

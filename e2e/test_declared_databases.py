@@ -43,7 +43,7 @@ CHANGED_S = 30
 SPECIAL_CHARACTERS = " :\\'\"%@/ż"
 CONNECT_S = 5
 
-pytestmark = pytest.mark.only_on("kind")
+pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
 @dataclass(frozen=True)

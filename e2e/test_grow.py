@@ -94,6 +94,7 @@ def test_a_storage_class_without_expansion_is_reported_and_nothing_changes(
     assert (claims(kubectl), kubectl.get("statefulset", "postgres")["metadata"]["uid"]) == before
 
 
+@pytest.mark.full
 def test_volumes_grow_while_clients_write(
     target: KindTarget, settings: Settings, kubectl: Kubectl, recorded: Recorded, larger: str, tmp_path: Path
 ) -> None:

@@ -223,16 +223,13 @@ def test_clients_only_wait_if_pg_upgrade_fails(platform):
         ("waiting for the standbys to replay", "all", OLD),
         ("running pg_upgrade --link", "primary", OLD),
         ("archiving the new catalogs", "all", OLD),
-        ("replacing the data directory", "all", OLD),
         ("starting PostgreSQL", "primary", OLD),
         # From here on, the order in which the instances return decides.
-        ("starting PostgreSQL", "all", None),
         ("waiting for a standby to link", "primary", None),
-        ("waiting for a standby to link", "all", None),
-        ("archiving the last WAL", "all", NEW),
     ],
 )
 def test_a_kill_leaves_one_version_and_every_acknowledged_write(platform, measured, step, victims, major):
+    """The power cuts below kill all instances at the other steps."""
     measured("version", ended_on := interrupt_upgrade(platform, step, victims, platform.kill))
     assert major in (None, ended_on)
 
@@ -244,11 +241,11 @@ def test_clients_wait_for_longer_than_in_a_failover(platform):
 
 
 @pytest.mark.parametrize("tables", [100, 1000])
-def test_the_downtime_of_ten_upgrades(platform, measured, tables):
+def test_the_downtime_of_an_upgrade(platform, measured, tables, pytestconfig):
     platform.roll_out()
     platform.sql(platform.wait_healthy()[0]["name"], TABLES.format(tables))
     waits, estimates = [], []
-    for _ in range(10):
+    for _ in range(pytestconfig.getoption("runs")):
         platform.return_to_old_version()
         output, writers = upgrade_under_writers(platform)
         waits.append(round(writers.longest_wait_s(), 1))

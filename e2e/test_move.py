@@ -28,15 +28,8 @@ _, DECLARE, PASSWORDS, WAIT, POINT, SWITCH, CLEAN_UP = (one for one in PAGE if o
 GO_BACK = "Go back after the switch"
 SOURCE_PASSWORD = "of: the superuser"
 COPY_STEPS = ("published", "slot created", "subscribed", "compared")
-UNCOMMITTED_STEPS = (
-    "clients held",
-    "source closed",
-    "sessions terminated",
-    "changes arrived",
-    "sequences copied",
-)
-COMMITTED_STEPS = ("target opened", "clients released")
-SWITCHES = 20
+UNCOMMITTED_STEP, COMMITTED_STEP = "source closed", "target opened"
+"""A step on each side of the switch's commit point. ha/move/tests/test_move_with_servers.py kills after every one."""
 CAN_LOG_IN = "SELECT rolcanlogin FROM pg_roles WHERE rolname = 'shop'"
 IS_READY = "{.items[0].status.containerStatuses[0].ready}"
 LEFTOVERS = """
@@ -151,8 +144,10 @@ def test_the_move_follows_a_failover_of_the_source(migration: Migration) -> None
     switch(migration)
 
 
-def test_clients_wait_under_a_second(migration: Migration, measured: Measured) -> None:
-    waits = sorted(round(switch(migration), 2) for _ in range(SWITCHES))
+def test_clients_wait_under_a_second(
+    migration: Migration, measured: Measured, pytestconfig: pytest.Config
+) -> None:
+    waits = sorted(round(switch(migration), 2) for _ in range(pytestconfig.getoption("runs")))
     measured("longest_waits_s", waits)
     assert statistics.median(waits) < 1
 
@@ -164,7 +159,7 @@ def slow_steps(migration: Migration) -> None:
 
 
 @pytest.mark.usefixtures("slow_steps")
-@pytest.mark.parametrize("step", [*COPY_STEPS, *UNCOMMITTED_STEPS, *COMMITTED_STEPS])
+@pytest.mark.parametrize("step", [*COPY_STEPS, UNCOMMITTED_STEP, COMMITTED_STEP])
 def test_no_write_is_lost_when_the_primary_is_killed(
     migration: Migration, step: str, measured: Measured
 ) -> None:
@@ -174,7 +169,7 @@ def test_no_write_is_lost_when_the_primary_is_killed(
         exec_ha = *migration.kubectl.program, f"--namespace={NAMESPACE}", "exec", other, "--", "ha", "move"
         command = subprocess.Popen([*exec_ha, "start" if step in COPY_STEPS else "switch"])
     command.wait(DEADLINES.healthy)
-    if step in COMMITTED_STEPS:
+    if step == COMMITTED_STEP:
         migration.wait_for(lambda status: status["finished"])
         orders = assert_served_by(migration, migration.target_sql, migration.source_sql)
         assert migration.source_sql(LEFTOVERS) == ""

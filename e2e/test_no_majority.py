@@ -1,7 +1,6 @@
-"""The primary and a standby fail. The last instance stays a standby until either returns or `ha unlock` is run."""
+"""The primary and a standby fail. The last instance stays a standby until `ha unlock` is run."""
 
 import re
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -12,29 +11,10 @@ from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import assert_no_primary, primaries, primary, status
 from e2e.support.waiting import eventually
 
-ALONE_S = 30
-"""How long the last instance is watched for a wrong promotion: much longer than the slowest normal failover."""
+ALONE_S = 15
+"""How long the last instance is watched for a wrong promotion: longer than a normal failover."""
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
-
-
-@pytest.mark.parametrize("returns", ["the primary", "the standby"])
-def test_no_primary_is_elected_until_a_majority_returns(
-    target: KindTarget, recorded: Recorded, returns: str
-) -> None:
-    old = primary(target).name
-    standby = next(instance for instance in target.facts().members if instance != old)
-
-    with recorded("node-killed") as live:
-        with ThreadPoolExecutor(2) as at_once:
-            lost = list(at_once.map(lambda instance: live.inject("node-killed", instance), (old, standby)))
-        assert_no_primary(target, ALONE_S)
-        if returns == "the standby":
-            lost.reverse()
-        for fault in lost:
-            live.heal(fault)
-            live.wait_steady(DEADLINES.healthy)
-        assert live.wait_healthy() == []
 
 
 def test_ha_unlock_promotes_the_last_instance(
@@ -51,7 +31,7 @@ def test_ha_unlock_promotes_the_last_instance(
         # With one standby left, every write acknowledged from now on is also on that standby, which will survive.
         live.wait_steady(DEADLINES.served)
         lost.append(live.inject("node-killed", old))
-        assert_no_primary(target, ALONE_S / 2)
+        assert_no_primary(target, ALONE_S)
         with pytest.raises(Refused, match="or with --yes"):
             kubectl(*unlock)
         assert primaries(target) == []

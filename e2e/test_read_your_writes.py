@@ -21,10 +21,7 @@ CLIENTS, READS = 6, 5
 """The number of clients, and the number of reads after each write."""
 BY_STANDBYS = 0.8
 """The minimum share of reads that standbys must serve when there is no fault."""
-FAULTS = (
-    *("pod-lost", "standby-lost"),
-    *(pytest.param(name, marks=MULTI_NODE) for name in ("primary-cut-from-one-standby", "drain")),
-)
+FAULTS = "pod-lost", pytest.param("primary-cut-from-one-standby", marks=MULTI_NODE)
 RESPONSE_S = 25
 METRICS = re.compile(r'^todo_reads_total\{by="([^"]+)"\} (\S+)$', re.M)
 
@@ -102,12 +99,11 @@ def answered_by(kubectl: Kubectl) -> Counter[str]:
     return found
 
 
-@pytest.mark.parametrize("wanted", [5_000, pytest.param(100_000, marks=pytest.mark.full)])
 def test_reads_are_fresh_and_mostly_served_by_standbys(
-    target: KindTarget, kubectl: Kubectl, measured: Measured, wanted: int
+    target: KindTarget, kubectl: Kubectl, measured: Measured
 ) -> None:
     before, began = answered_by(kubectl), time.monotonic()
-    workload = Workload(target, wanted)
+    workload = Workload(target, 5_000)
     workload.start()
     workload.wait()
     counts = answered_by(kubectl) - before

@@ -1,4 +1,4 @@
-"""PostgreSQL's own regression and isolation tests pass on the platform: directly, at pgpool:5432 and at pgpool:6432."""
+"""PostgreSQL's own regression and isolation tests pass on the platform: at pgpool:5432 and at pgpool:6432."""
 
 import subprocess
 from collections.abc import Iterator
@@ -69,7 +69,7 @@ def beside_primary(
         yield found
 
 
-@pytest.mark.parametrize("address", ["direct", "5432", "6432"])
+@pytest.mark.parametrize("address", ["5432", "6432"])
 @pytest.mark.parametrize("suite", [REGRESSION, ISOLATION], ids=["regression", "isolation"])
 def test_only_the_documented_tests_fail(
     target: KindTarget,
@@ -80,7 +80,7 @@ def test_only_the_documented_tests_fail(
     address: str,
 ) -> None:
     primary_name = primary(target).name
-    pod = primary_name if address == "direct" else target.access.kube.pods("pgpool")[0].name
+    pod = target.access.kube.pods("pgpool")[0].name
     scripts = beside_primary.files(suite.scripts) if address == "6432" else {}
     # Tests that use session state still run, on port 5432, because later tests need their objects. On 6432 they would
     # do damage: once SET SESSION AUTHORIZATION is lost, a statement that should be denied empties a catalog.

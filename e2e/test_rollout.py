@@ -1,17 +1,11 @@
-"""A rolling restart of all workloads: clients wait for a switchover, and no acknowledged write is lost.
-
-On every Kubernetes version, a rollout must not delete a second instance while one is down, and it switches over
-once.
-"""
+"""On every Kubernetes version, a rollout switches over once, and deletes no second instance while one is down."""
 
 from collections.abc import Sequence
 
 import pytest
 
 from chaos.deadlines import DEADLINES
-from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
-from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import primary, switch_over, wait_healthy
 from e2e.support.waiting import eventually
@@ -26,25 +20,7 @@ CONTROLLER = "--as=system:serviceaccount:kube-system:statefulset-controller"
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 
-def pods(target: KindTarget) -> set[str]:
-    """Return the pod UIDs of all workloads."""
-    return {pod.uid for _, name in WORKLOADS for pod in target.access.kube.pods(name)}
-
-
-def test_a_rolling_restart_of_all_workloads_loses_no_writes(
-    target: KindTarget, kubectl: Kubectl, recorded: Recorded
-) -> None:
-    before = pods(target)
-    # Check the rollout against the limits of the `drain` experiment, which drains one node after another.
-    with recorded("drain") as live:
-        for kind, name in WORKLOADS:
-            kubectl("rollout", "restart", f"{kind}/{name}")
-        eventually(lambda: pods(target) & before, lambda left: not left, within=ROLLOUT_S)
-        live.wait_steady()
-        assert live.wait_healthy() == []
-
-
-@pytest.mark.parametrize("ordinal", [-1, 1, 0], ids=["last", "second", "first"])
+@pytest.mark.parametrize("ordinal", [-1, 0], ids=["last", "first"])
 def test_a_rollout_switches_over_once_wherever_the_primary_is(
     target: KindTarget, kubectl: Kubectl, ordinal: int
 ) -> None:

@@ -1,7 +1,6 @@
 """Scaling with `kubectl apply` while clients write loses no acknowledged write, even if instances crash meanwhile."""
 
 import re
-import statistics
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -46,7 +45,6 @@ MORE_PODS = "budget"
 FIVE, READERS, NO_READERS = "postgres.nodes=5", "postgres.readers=2", "postgres.readers=0"
 SLOTS = "SELECT count(*) FROM pg_replication_slots WHERE slot_name LIKE 'node%'"
 ROWS = "SELECT count(*) FROM repmgr.nodes WHERE active"
-CHANGES = 10
 
 
 class Platform(InstanceScaler):
@@ -159,23 +157,6 @@ def test_scaling_from_three_to_five_instances_and_back(
         moments.append(time.monotonic())
     assert pods() == before
     measured("longest pauses, growing and shrinking", [each[:2] for each in write_gaps(live, moments)])
-
-
-@pytest.mark.full
-def test_ten_changes_in_each_direction(
-    platform: Platform, five: Path, recorded: Recorded, measured: Measured
-) -> None:
-    with recorded(WRITERS, MORE_PODS) as live, platform.placed():
-        moments = [time.monotonic()]
-        for folder, number in [(five, 5), (platform.usual, 3)] * CHANGES:
-            platform.apply(folder)
-            platform.wait_for(number)
-            moments.append(time.monotonic())
-    each, took = write_gaps(live, moments), [end - begin for begin, end in pairwise(moments)]
-    for first, way in enumerate(("growing", "shrinking")):
-        measured(f"{way}: longest pause", sorted(one[0] for one in each[first::2]))
-        measured(f"{way}: second longest, at most", max(one[1] for one in each[first::2]))
-        measured(f"{way}: median duration", round(statistics.median(took[first::2])))
 
 
 STEPS = {

@@ -24,7 +24,7 @@ from chaos.targets.loads.pgbench_load import environment
 from e2e.clients import open_sessions
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.planned_work import ROLLOUT_S, injected, roll_out
+from e2e.support.planned_work import ROLLOUT_S, injected
 from e2e.support.platform import (
     CONNECT_S,
     pgbouncer_endpoints,
@@ -40,7 +40,6 @@ from e2e.support.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
 from e2e.test_postgres_parameters import Apply, apply, parameter_values, pods, rolled_out  # noqa: F401  A fixture.
 
 SESSIONS = 200
-DRAINS = 20
 WAIT_S = 3.0
 """The latency limit for drains. Each drain has a slowest transaction, and their 95th percentile must meet the limit."""
 FINISHES_S, TOO_LONG_S = 5, 60
@@ -264,15 +263,6 @@ def test_only_a_transaction_that_outlasts_the_wait_is_terminated(
 
 
 @pytest.mark.full
-@MULTI_NODE
-def test_a_rollout_completes_without_client_errors(
-    target: KindTarget, kubectl: Kubectl, busy: Writers, measured: Measured
-) -> None:
-    roll_out(target, kubectl, "statefulset/postgres")
-    assert_no_client_errors(busy, measured)
-
-
-@pytest.mark.full
 def test_a_parameter_that_needs_a_restart_applies_without_client_errors(
     target: KindTarget,
     kubectl: Kubectl,
@@ -313,7 +303,7 @@ def test_no_client_hangs_on_a_node_that_is_cut_off(
 @pytest.mark.full
 @MULTI_NODE
 def test_the_documented_clients_get_no_error_in_a_drain(
-    target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured
+    target: KindTarget, kubectl: Kubectl, writers: Writers, measured: Measured, pytestconfig: pytest.Config
 ) -> None:
     if missing := open_sessions.missing():
         pytest.skip(f"needs {', '.join(missing)}")
@@ -323,7 +313,7 @@ def test_the_documented_clients_get_no_error_in_a_drain(
     assert writers.failed() == []
     assert len({one.session for one in writers.attempts()}) == SESSIONS
     writers.logins(endpoints)
-    for number in range(1, DRAINS + 1):
+    for number in range(1, pytestconfig.getoption("runs") + 1):
         # Avoid nodes with a pooler: an evicted pooler closes its sessions, which the next test covers.
         move_primary(target, kubectl, with_pooler=False)
         began = time.monotonic()

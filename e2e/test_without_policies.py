@@ -1,6 +1,6 @@
 """Without the admission policies, a wrong setting reaches the agents. They lose nothing, and heal once it is reverted.
 
-The tests share one installation.
+ha/tests/simulation/test_wrong_settings.py has more wrong settings.
 """
 
 from collections.abc import Iterator
@@ -92,21 +92,3 @@ def test_an_image_of_a_lower_version_leaves_the_data_alone(unguarded: Unguarded,
     with unguarded.wrong(f"postgres.version={DEFAULT}", f"images.tag.postgres={tag}"):
         unguarded.await_problem("check the setting postgres.version")
         unguarded.write()
-
-
-def test_an_instance_with_another_domain_loses_nothing(unguarded: Unguarded) -> None:
-    other, uid = unguarded.other, ("get", "pod", PODS[-1], "--output=jsonpath={.metadata.uid}")
-    before = other(*uid)
-    with unguarded.wrong("cluster_domain=corp.internal"):
-        eventually(lambda: other(*uid), before.__ne__, within=DEADLINES.healthy)
-        log = "logs", PODS[-1], "--container=postgres"
-        eventually(lambda: other(*log), lambda text: "decision start" in text, within=DEADLINES.healthy)
-        unguarded.write()
-
-
-def test_the_last_instance_of_a_shrunk_stateful_set_acknowledges_nothing(unguarded: Unguarded) -> None:
-    with unguarded.wrong("postgres.nodes=1"):
-        removed = "get", "pods", *PODS[1:], "--ignore-not-found", "--output=name"
-        eventually(lambda: unguarded.other(*removed), lambda left: not left, within=DEADLINES.healthy)
-        unguarded.await_problem("set postgres.nodes back to 3")
-        assert not unguarded.write()

@@ -1,14 +1,22 @@
 """What a takeover asks of the other site."""
 
+import pytest
+
 from cluster.operations.installation import Installation
 from cluster.sites import command
 from cluster.sites.site import Site, State
 
 
-def test_a_takeover_does_not_wait_for_the_failed_site_a_second_time(monkeypatch):
-    failed = State(problems=["kubectl timed out"])
+@pytest.mark.parametrize(
+    ("found", "words"),
+    [
+        (State(problems=["kubectl timed out"]), "kubectl timed out"),
+        (State("active"), "IS ACTIVE AND HEALTHY"),
+    ],
+)
+def test_a_takeover_describes_the_other_site_without_a_second_query(monkeypatch, found, words):
     east, west = (
-        Site(name, Installation((), name, "kind"), ("s3", "bucket", "/db"), {}, when_found=failed)
+        Site(name, Installation((), name, "kind"), ("s3", "bucket", "/db"), {}, when_found=found)
         for name in ("east", "west")
     )
     asked, said = [], []
@@ -20,4 +28,4 @@ def test_a_takeover_does_not_wait_for_the_failed_site_a_second_time(monkeypatch)
     monkeypatch.setattr(Site, "state", state)
     command._plan_takeover(west, None, said.append, is_confirmed=True, others=[east])
     assert asked == ["west"]
-    assert any(line.startswith("east,") and "kubectl timed out" in line for line in said)
+    assert any(line.startswith("east,") and words in line for line in said)
