@@ -1,6 +1,6 @@
 """Runs a few chaos experiments with every `make e2e`, and those in which the primary must not change.
 
-`make prove` runs all experiments, so the others have no test here.
+`make prove` runs the others.
 """
 
 from collections.abc import Iterable
@@ -24,7 +24,6 @@ NO_FAILOVER = {
     "candidate-unheard-by-primary",
     "dns-stopped",
     "node-busy",
-    "nodes-busy",
     "primary-cut-from-one-standby",
     "quiet",
     "standby-lost",
