@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import fcntl
+import json
+import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -129,3 +132,15 @@ class Platform:
             if "template" in doc.get("spec", {}):
                 meta = doc["spec"]["template"]["metadata"]
                 yield Pod(doc, meta["labels"], meta.get("annotations", {}), doc["spec"]["template"]["spec"])
+
+
+@cache
+def synthesized(*sets: str) -> Platform:
+    """Return the manifests for these `--set` values. That takes a second, so tests share them and change nothing."""
+    with tempfile.TemporaryDirectory() as folder:
+        return Platform.written(load(sets=sets), Path(folder, "out"))
+
+
+def config(platform: Platform) -> Doc:
+    """Return the agents' configuration in the manifests."""
+    return json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])

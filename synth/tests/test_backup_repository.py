@@ -4,35 +4,26 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import kubernetes_validate
 import pytest
-import yaml
 
 from ha.backup.pgbackrest import MOUNTED, PASSPHRASE
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
-from synth.output import write
 from synth.settings.load import load
-from synth.tests.platform import Platform, ha_json
+from synth.tests.platform import Platform, ha_json, synthesized
+from synth.tests.test_dist import valid
 
 Docs = list[dict[str, Any]]
-Made = Callable[..., Docs]
 LINEAGE = "20261218-210405-3f9c"
 S3 = ("backup.kind=s3", "backup.bucket=acme-db", "backup.endpoint=s3.eu-central-1.amazonaws.com")
 
 
 @pytest.fixture(scope="module")
-def volume(tmp_path_factory: pytest.TempPathFactory) -> Docs:
-    return synthesize(tmp_path_factory.mktemp("volume"), "backup.kind=volume", "backup.size=50Gi")
-
-
-def synthesize(folder: Path, *sets: str) -> Docs:
-    names = write(load(sets=list(sets)), folder)
-    return [doc for name in names for doc in yaml.load_all((folder / name).read_text(), yaml.CSafeLoader)]
+def volume() -> Docs:
+    return synthesized("backup.kind=volume", "backup.size=50Gi").docs
 
 
 def one(docs: Docs, kind: str, name: str) -> dict[str, Any]:
@@ -61,7 +52,7 @@ def test_the_default_manifests_do_not_mention_backups(release: Platform) -> None
 @pytest.mark.parametrize("version", ["1.33", "1.37"])
 def test_every_object_is_valid(volume: Docs, version: str) -> None:
     for doc in volume:
-        kubernetes_validate.validate(doc, version, strict=True)
+        valid(json.dumps(doc), version)
 
 
 def test_the_agents_are_configured_with_the_repository_address(volume: Docs) -> None:
@@ -101,24 +92,19 @@ def test_the_restore_test_runs_weekly_on_its_own_volume(volume: Docs) -> None:
     assert scratch["volumeClaimTemplate"]["spec"]["resources"] == servers["resources"]
 
 
-def test_the_restore_test_can_be_disabled(tmp_path: Path) -> None:
-    docs = synthesize(tmp_path, "backup.kind=volume", "backup.test_every_d=0")
-    assert one(docs, "CronJob", "restore-test")["spec"]["suspend"] is True
-
-
 def test_pooler_pods_do_not_mount_the_backup_secrets(volume: Docs) -> None:
     pod = one(volume, "Deployment", "pgpool")["spec"]["template"]["spec"]
     assert not [each for each in pod["volumes"] if each["name"] == "backup"]
 
 
-def test_a_restored_copy_uses_the_volume_and_passphrase_of_its_source(tmp_path: Path) -> None:
+def test_a_restored_copy_uses_the_volume_and_passphrase_of_its_source() -> None:
     sets = (
         "namespace=again",
         "backup.kind=volume",
         "backup.namespace=kube-flask",
         f"restore.lineage={LINEAGE}",
     )
-    docs = synthesize(tmp_path, *sets)
+    docs = synthesized(*sets).docs
     assert not [doc for doc in docs if doc["metadata"]["name"] == "backup"]
     # A restored copy is disposable, so its namespace may be deleted.
     assert not [doc for doc in docs if doc["metadata"]["name"].endswith("keeps-data")]
@@ -131,9 +117,10 @@ def test_a_restored_copy_uses_the_volume_and_passphrase_of_its_source(tmp_path: 
     )
 
 
-def test_s3_credentials_and_workload_identity_reach_the_pods(tmp_path: Path) -> None:
+def test_s3_credentials_workload_identity_and_a_disabled_restore_test_reach_the_manifests() -> None:
     identity = "backup.identity.eks.amazonaws.com/role-arn=arn:aws:iam::1:role/db"
-    docs = synthesize(tmp_path, *S3, "backup.credentials=store-keys", identity)
+    docs = synthesized(*S3, "backup.credentials=store-keys", identity, "backup.test_every_d=0").docs
+    assert one(docs, "CronJob", "restore-test")["spec"]["suspend"] is True
     account = one(docs, "ServiceAccount", "postgres")
     assert account["metadata"]["annotations"]["eks.amazonaws.com/role-arn"] == "arn:aws:iam::1:role/db"
     pod = one(docs, "StatefulSet", "postgres")["spec"]["template"]["spec"]

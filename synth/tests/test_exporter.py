@@ -10,15 +10,14 @@ import pytest
 
 from synth.constructs.role_secrets import databases_json
 from synth.settings.load import UsageError, load
-from synth.tests.platform import Platform
+from synth.tests.platform import Platform, synthesized
 
 ON = "monitoring.exporter=true"
 
 
 @pytest.fixture(scope="module")
-def with_exporter(tmp_path_factory: pytest.TempPathFactory) -> Platform:
-    settings = load(sets=[ON, "postgres.readers=2"])
-    return Platform.written(settings, tmp_path_factory.mktemp("exporter") / "out")
+def with_exporter() -> Platform:
+    return synthesized(ON, "postgres.readers=2")
 
 
 def test_the_exporter_is_disabled_by_default(release: Platform) -> None:
@@ -48,8 +47,8 @@ def test_each_instance_has_an_exporter(with_exporter: Platform, name: str, serve
     assert not pod.spec["automountServiceAccountToken"]
 
 
-def test_enabling_the_exporter_restarts_no_other_pod(release: Platform, tmp_path: Path) -> None:
-    after = Platform.written(load(sets=[ON]), tmp_path / "out")
+def test_enabling_the_exporter_restarts_no_other_pod(release: Platform) -> None:
+    after = synthesized(ON)
     for kind, name in (("StatefulSet", "postgres"), ("Deployment", "pgpool"), ("Deployment", "todo")):
         assert after.one(kind, name) == release.one(kind, name)
 

@@ -5,26 +5,17 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from ha.pods.absent_instances import AWAY
-from synth.output import write
-from synth.settings.load import load
 from synth.settings.quantity import cpu_cores, memory_bytes, memory_mb
-from synth.tests.platform import Doc, Platform, Pod
+from synth.tests.platform import Doc, Platform, Pod, config, synthesized
 
 SERVERS = ("postgres", "pgpool", "todo")
 CORES = 2
 DNS_TTL_S = 30
-
-
-def config(platform: Platform) -> dict[str, Any]:
-    parsed: dict[str, Any] = json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
-    return parsed
 
 
 def test_an_eviction_leaves_a_quorum_that_acknowledges(platform: Platform) -> None:
@@ -292,7 +283,7 @@ def test_the_agent_has_a_writable_hosts_file(platform: Platform, name: str) -> N
     (copy,) = pod.spec["initContainers"]
     (volume,) = (v for v in pod.spec["volumes"] if v["name"] == "hosts")
     (mount,) = (m for m in pod.container["volumeMounts"] if m["name"] == "hosts")
-    agent_config = json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
+    agent_config = config(platform)
     assert mount == {"name": "hosts", "mountPath": agent_config["hosts_file"], "subPath": "hosts"}
     assert copy["command"] == [
         "cp",
@@ -378,7 +369,7 @@ def test_the_stateful_set_names_a_headless_service(platform: Platform) -> None:
 
 
 def test_the_read_only_service_includes_only_ready_poolers(platform: Platform) -> None:
-    agent_config = json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
+    agent_config = config(platform)
     container = {port["name"]: port["containerPort"] for port in platform.pod("pgpool").container["ports"]}
     every, serving = (platform.one("Service", name)["spec"] for name in ("pgpool", "pgpool-ro"))
     assert container == {
@@ -436,9 +427,8 @@ def test_the_resize_policy_exists_and_its_objects_are_labelled(platform: Platfor
     assert labelled == {("ConfigMap", number), ("StatefulSet", number)}
 
 
-def test_adding_instances_or_read_replicas_restarts_no_instance(release: Platform, tmp_path: Path) -> None:
-    sets = ["postgres.nodes=5", "postgres.readers=2", "readers.resources.memory=8Gi"]
-    more = Platform.written(load(sets=sets), tmp_path / "more")
+def test_adding_instances_or_read_replicas_restarts_no_instance(release: Platform) -> None:
+    more = synthesized("postgres.nodes=5", "postgres.readers=2", "readers.resources.memory=8Gi")
     before, after = (one.one("StatefulSet", "postgres")["spec"] for one in (release, more))
     assert (after["replicas"], after["template"]) == (5, before["template"])
     reader = more.pod("postgres-reader")
@@ -519,12 +509,8 @@ def test_two_platforms_in_two_namespaces_share_no_object_and_no_port(
             assert "namespace" not in json.dumps(pod.spec.get("affinity") or {}).lower()
 
 
-def test_a_disabled_demo_app_leaves_nothing_in_the_manifests(tmp_path: Path) -> None:
-    write(load(sets=["todo.enabled=false"]), tmp_path)
-    docs = [doc for path in tmp_path.iterdir() for doc in yaml.load_all(path.read_text(), yaml.CSafeLoader)]
-    assert not [doc for doc in docs if doc["metadata"]["name"].startswith(("todo", "migrate"))]
-    (config,) = [
-        doc["data"] for doc in docs if doc["kind"] == "ConfigMap" and doc["metadata"]["name"] == "ha"
-    ]
-    assert json.loads(config["databases.json"]) == {"databases": {}, "roles": {}}
-    assert "todo-password" not in "".join(path.read_text() for path in tmp_path.iterdir())
+def test_a_disabled_demo_app_leaves_nothing_in_the_manifests() -> None:
+    made = synthesized("todo.enabled=false")
+    assert not [doc for doc in made.docs if doc["metadata"]["name"].startswith(("todo", "migrate"))]
+    assert json.loads(made.one("ConfigMap", "ha")["data"]["databases.json"]) == {"databases": {}, "roles": {}}
+    assert "todo-password" not in "".join(made.files.values())

@@ -8,20 +8,15 @@ from ha.base.names import named
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from synth.settings import Settings
-from synth.settings.load import load
-from synth.tests.platform import Platform, ha_json
+from synth.tests.platform import ha_json, synthesized
 
 EVERYTHING = ["postgres.readers=1", "backup.kind=volume", "monitoring.exporter=true", "databases.shop="]
 PART_OF = "app.kubernetes.io/part-of"
 
 
 @pytest.fixture(scope="module")
-def three(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("named")
-    return [
-        Platform.written(load(sets=[*EVERYTHING, f"name={name}"]), folder / f"of-{name}")
-        for name in ("", "a", "postgres")
-    ]
+def three():
+    return [synthesized(*EVERYTHING, f"name={name}") for name in ("", "a", "postgres")]
 
 
 def pod_selectors(value):

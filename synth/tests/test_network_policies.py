@@ -7,7 +7,7 @@ import json
 import pytest
 
 from synth.settings.load import UsageError, load
-from synth.tests.platform import Doc, Platform, Pod
+from synth.tests.platform import Doc, Platform, Pod, synthesized
 from synth.tests.test_dist import OLDEST, valid
 
 NAME = "app.kubernetes.io/name"
@@ -20,18 +20,14 @@ NAMED = [
 ]
 
 
-def synthesize(folders: pytest.TempPathFactory, *sets: str) -> Platform:
-    return Platform.written(load(sets=list(sets)), folders.mktemp("network") / "out")
+@pytest.fixture(scope="module")
+def closed() -> Platform:
+    return synthesized(*ALL)
 
 
 @pytest.fixture(scope="module")
-def closed(tmp_path_factory: pytest.TempPathFactory) -> Platform:
-    return synthesize(tmp_path_factory, *ALL)
-
-
-@pytest.fixture(scope="module")
-def named(tmp_path_factory: pytest.TempPathFactory) -> Platform:
-    return synthesize(tmp_path_factory, *ALL, *NAMED)
+def named() -> Platform:
+    return synthesized(*ALL, *NAMED)
 
 
 def ours(name: str) -> dict[str, str]:
@@ -132,12 +128,12 @@ def test_changing_the_sources_restarts_no_pod(closed: Platform, named: Platform)
     ]
 
 
-def test_none_writes_no_file(tmp_path_factory: pytest.TempPathFactory) -> None:
-    assert max(synthesize(tmp_path_factory, "network.policies=none").files) == "0005-todo.k8s.yaml"
+def test_none_writes_no_file() -> None:
+    assert max(synthesized("network.policies=none").files) == "0005-todo.k8s.yaml"
 
 
-def test_the_file_keeps_its_number_without_the_application(tmp_path_factory: pytest.TempPathFactory) -> None:
-    assert max(synthesize(tmp_path_factory, "todo.enabled=false").files) == "0006-network.k8s.yaml"
+def test_the_file_keeps_its_number_without_the_application() -> None:
+    assert max(synthesized("todo.enabled=false").files) == "0006-network.k8s.yaml"
 
 
 @pytest.mark.parametrize(

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
-from synth.constructs.certificates import names, schedule
+from synth.constructs.certificates import add_certificates, names, schedule
 from synth.settings.load import UsageError, load
-from synth.tests.platform import Platform
+from synth.tests.platform import synthesized
 
 
 @pytest.mark.parametrize(
@@ -20,9 +18,9 @@ from synth.tests.platform import Platform
     ],
 )
 def test_where_the_certificate_comes_from(
-    tmp_path: Path, sets: list[str], secret: str | None, is_made: bool, is_optional: bool | None
+    sets: list[str], secret: str | None, is_made: bool, is_optional: bool | None
 ) -> None:
-    platform = Platform.written(load(sets=sets), tmp_path / "dist")
+    platform = synthesized(*sets)
     assert bool(platform.of_kind("CronJob")) is is_made
     for name, keys in (("pgpool", ["tls.crt", "tls.key", "ca.crt"]), ("todo", ["ca.crt"])):
         mounted = [one["secret"] for one in platform.pod(name).spec["volumes"] if one["name"] == "tls"]
@@ -50,11 +48,14 @@ def test_the_renewal_schedule_matches_the_validity(valid_min: int, cron: str) ->
 
 @pytest.mark.parametrize(("valid_min", "is_short"), [(179, True), (180, False)])
 def test_only_a_short_lived_certificate_needs_permission_to_delete_jobs(
-    tmp_path: Path, valid_min: int, is_short: bool
+    valid_min: int, is_short: bool
 ) -> None:
-    platform = Platform.written(load(sets=[f"tls.valid_min={valid_min}"]), tmp_path / "dist")
-    assert ("deletecollection" in str(platform.of_kind("Role"))) is is_short
-    assert ("--forget=" in str(platform.of_kind("CronJob"))) is is_short
+    from cdk8s import Testing
+
+    add_certificates(chart := Testing.chart(), load(sets=[f"tls.valid_min={valid_min}"]))
+    for kind, word in (("Role", "deletecollection"), ("CronJob", "--forget=")):
+        [doc] = [one for one in chart.to_json() if one["kind"] == kind]
+        assert (word in str(doc)) is is_short
 
 
 @pytest.mark.parametrize("wrong", ["tls.mode=off", "tls.valid_min=5", "tls.names=[10.0.0.0/8]"])

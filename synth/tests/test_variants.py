@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -21,14 +20,9 @@ from ha.net.tls import CA_FILE, MOUNTED
 from synth.output import write
 from synth.settings.load import load
 from synth.settings.quantity import cpu_cores, memory_mb
-from synth.tests.platform import Platform, ha_json
+from synth.tests.platform import Platform, config, ha_json, synthesized
 
 Variant = Callable[[str], Platform]
-
-
-def config(platform: Platform) -> dict[str, Any]:
-    parsed: dict[str, Any] = json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
-    return parsed
 
 
 def dsn(platform: Platform) -> str:
@@ -234,11 +228,8 @@ def test_dist_differs_from_a_preset_in_nothing_immutable(
     ("setting", "jobs"),
     [("images.tag.todo=other", ("migrate", "create-secret")), ("namespace=x", ("migrate",))],
 )
-def test_a_job_that_changed_has_another_name(
-    tmp_path: Path, release: Platform, setting: str, jobs: tuple[str, ...]
-) -> None:
-    write(load(sets=[setting]), tmp_path)
-    texts = "".join(path.read_text() for path in tmp_path.iterdir())
+def test_a_job_that_changed_has_another_name(release: Platform, setting: str, jobs: tuple[str, ...]) -> None:
+    texts = "".join(synthesized(setting).files.values())
     assert not [job for job in jobs if release.pod(job).owner["metadata"]["name"] in texts]
 
 
@@ -257,9 +248,8 @@ def test_cluster_scoped_objects_can_be_omitted(tmp_path: Path, release: Platform
     assert "pods/status" not in "".join(left.values())
 
 
-def test_a_job_that_did_not_change_keeps_its_name(tmp_path: Path, release: Platform) -> None:
-    write(load(sets=["todo.replicas=5", "images.tag.pgpool=x"]), tmp_path)
-    texts = "".join(path.read_text() for path in tmp_path.iterdir())
+def test_a_job_that_did_not_change_keeps_its_name(release: Platform) -> None:
+    texts = "".join(synthesized("todo.replicas=5", "images.tag.pgpool=x").files.values())
     assert all(job["metadata"]["name"] in texts for job in release.of_kind("Job"))
 
 
