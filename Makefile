@@ -9,9 +9,15 @@ UNIT := app ha cluster chaos synth kube_flask prove
 # The only test in those folders that needs a cluster.
 GKE_ON_KIND := chaos/tests/test_gke_on_kind.py
 # Hundreds of tests start a Python process, which would recompile every module without bytecode files.
+PYTEST := env -u PYTHONDONTWRITEBYTECODE $(PY) -m pytest
+CORES := $(shell getconf _NPROCESSORS_ONLN)
 # Many tests wait for a process or a server, so one more worker than there are cores saves a fifth of the time.
-TESTS = env -u PYTHONDONTWRITEBYTECODE $(PY) -m pytest $(wildcard $(UNIT)) --dist worksteal \
-  --numprocesses $$(($$(getconf _NPROCESSORS_ONLN) + 1)) docs/tests --ignore $(GKE_ON_KIND)
+TESTS := $(PYTEST) $(wildcard $(UNIT)) docs/tests --ignore $(GKE_ON_KIND) --dist worksteal --numprocesses $$(($(CORES) + 1))
+# xdist's messages, and its collection of all tests in every worker, take a fifth of the CPU time. Two cores cannot spare
+# that, so they run four groups side by side instead. The two groups that hardly wait get the CPU that the others leave.
+IN_GROUPS := $(if $(ARGS),,$(filter 2,$(CORES)))
+MODELS := ha/quorum ha/decider ha/tests/simulation chaos/checkers chaos/report
+GROUPS := unit-ha unit-chaos unit-models unit-rest
 
 help: ## list the targets
 	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r t d; do printf '  make %-9s%s\n' "$$t" "$$d"; done
@@ -37,7 +43,21 @@ synth: $(PROGRAM) .make/node ## write the manifests for the default settings to 
 lint: $(PROGRAM) ## run ruff on all code, and mypy on all code except tests
 	@$(PY) -m ruff check . && $(PY) -m ruff format --check . && $(PY) -m mypy $(patsubst %,-p %,$(wildcard $(UNIT)))
 unit: $(PROGRAM) .make/node ## run the tests that need no Docker, on all cores [ARGS='-k quiet' selects tests]
+ifdef IN_GROUPS
+	@echo "running $(GROUPS); each reports when it ends"
+	@$(MAKE) --no-print-directory --jobs --keep-going --output-sync $(GROUPS)
+else
 	@$(TESTS) $(ARGS)
+endif
+.PHONY: $(GROUPS)
+unit-ha:
+	@$(PYTEST) -q ha $(MODELS:%=--ignore %)
+unit-chaos:
+	@$(PYTEST) -q chaos app --ignore $(GKE_ON_KIND) $(MODELS:%=--ignore %)
+unit-models:
+	@nice $(PYTEST) -q $(MODELS)
+unit-rest:
+	@nice $(PYTEST) -q $(filter-out ha chaos app,$(wildcard $(UNIT))) docs/tests
 deep: $(PROGRAM) .make/node ## run the unit tests with the slow ones and many more examples, a deeper model check of elections, the simulation and the life-cycle test (hours, gigabytes, Docker) [SCHEDULES=2000 SEEDS=1-169 STEPS=12]
 	@$(TESTS) --hypothesis-profile deep -m "not install" $(ARGS)
 	@$(PY) -m ha.quorum.model --deep
@@ -59,7 +79,7 @@ single: $(PROGRAM) .make/node ## run the end-to-end tests on a temporary single-
 test: lint unit ## run what CI runs: lint, unit, a check that dist/ is current, the package test, e2e and mutants
 	@rm -rf build/dist && mkdir -p build && cp -r dist build/dist
 	@$(MAKE) --no-print-directory synth && diff -r build/dist dist || { echo "dist/ was out of date and has been regenerated; commit it"; exit 1; }
-	@$(PY) -m pytest kube_flask synth -m install
+	@$(PYTEST) kube_flask synth -m install --dist loadfile --numprocesses 2
 	@$(MAKE) --no-print-directory e2e
 	@$(MAKE) --no-print-directory mutants
 

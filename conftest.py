@@ -25,6 +25,8 @@ gc.disable()
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtestloop() -> None:
     gc.freeze()
+    # The default starts a collection after every 700 new objects, which slows the tests that parse or search a lot.
+    gc.set_threshold(50_000)
     gc.enable()
 
 
