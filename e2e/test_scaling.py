@@ -159,29 +159,19 @@ def test_scaling_from_three_to_five_instances_and_back(
     measured("longest pauses, growing and shrinking", [each[:2] for each in write_gaps(live, moments)])
 
 
-STEPS = {
-    "wanted": "voting instances are configured",
-    "standbys-restart": "decision restart: its list",
-    "handover": "decision hand over",
-    "won": r"won \d+ in",
-}
-"""The log pattern that marks the start of each scaling step."""
-
-
 @pytest.mark.full
-@pytest.mark.parametrize("step", STEPS)
-def test_the_primary_is_killed_at_each_step(
-    target: KindTarget, platform: Platform, five: Path, recorded: Recorded, measured: Measured, step: str
+def test_the_primary_is_killed_in_its_switchover(
+    target: KindTarget, platform: Platform, five: Path, recorded: Recorded, measured: Measured
 ) -> None:
+    """The model checker of ha/quorum tries a crash at every other step of a resize."""
     with recorded(WRITERS, MORE_PODS) as live, platform.placed():
         moments = [time.monotonic()]
         for folder, number in ((five, 5), (platform.usual, 3)):
             primary = platform.primary()
-            with platform.kubectl.logged(STEPS[step]) as who:
+            with platform.kubectl.logged("decision hand over") as wait_for_line:
                 platform.apply(folder)
-                logger = who()
-                victim = logger if step == "won" else primary
-                KINDS["pod-lost"].build(target.access.control, victim).inject()
+                wait_for_line()
+                KINDS["pod-lost"].build(target.access.control, primary).inject()
             platform.check(number)
             moments.append(time.monotonic())
     measured("longest pauses, growing and shrinking", [each[:2] for each in write_gaps(live, moments)])
