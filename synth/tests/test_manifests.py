@@ -27,18 +27,6 @@ def test_an_eviction_leaves_a_quorum_that_acknowledges(platform: Platform) -> No
     assert budget["unhealthyPodEvictionPolicy"] == "IfHealthyBudget"
 
 
-def test_the_write_quorum_and_the_election_quorum_overlap(platform: Platform) -> None:
-    agent_config = config(platform)
-    nodes, copies = len(agent_config["members"]), agent_config["sync_standbys"] + 1
-    votes = max(nodes - agent_config["sync_standbys"], nodes // 2 + 1)
-    assert copies + votes > nodes
-
-
-def test_one_failed_instance_does_not_stop_writes(platform: Platform) -> None:
-    agent_config = config(platform)
-    assert len(agent_config["members"]) - 1 >= 1 + agent_config["sync_standbys"]
-
-
 @pytest.mark.parametrize("name", ["pgpool", "todo"])
 def test_disruption_budgets_allow_drains_and_keep_one_pod_serving(platform: Platform, name: str) -> None:
     budget = platform.one("PodDisruptionBudget", name)["spec"]

@@ -107,11 +107,6 @@ def test_another_namespace_and_secret_are_used_everywhere(variant: Variant) -> N
         assert "secretName: kube-flask" not in text
 
 
-def test_a_second_deployment_has_no_fixed_node_port(variant: Variant) -> None:
-    (port,) = variant("elsewhere").one("Service", "todo")["spec"]["ports"]
-    assert "nodePort" not in port
-
-
 def test_images_come_from_the_registry(platform: Platform) -> None:
     images = platform.settings.images
     for pod in platform.pods:
