@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from chaos.experiment import load, names
+from chaos.experiment import load
 from chaos.run import inject_under_load
 from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE, Recorded
@@ -35,7 +35,6 @@ Experiments that delete both standbys' pods are not listed: an isolated primary 
 follows.
 """
 HERE = IN_CI | NO_FAILOVER | {"node-cut"}
-ELSEWHERE = set(names()) - HERE
 SINGLE_NODE = {"standby-lost"}
 
 
