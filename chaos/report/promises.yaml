@@ -26,7 +26,7 @@
   tests: ["e2e/test_many_clients.py -m full"]
   release: 0.12.0
   measured: "14 MB per PgBouncer (12 MB idle)"
-- promise: PostgreSQL's regression and isolation tests pass, directly and through the poolers.
+- promise: PostgreSQL's regression and isolation tests pass through the poolers.
   tests: ["e2e/test_regression.py -m full"]
   release: 0.12.0
-  measured: "Direct and on 5432: 228 of 229 and 128 of 128 (one needs a locale alias). On 6432, tests without session state: 69 of 70 and 82 of 82 (one needs login triggers)"
+  measured: "On 5432: 228 of 229 and 128 of 128 (one needs a locale alias). On 6432, tests without session state: 69 of 70 and 82 of 82 (one needs login triggers)"
