@@ -311,9 +311,11 @@ def test_the_agent_does_not_log_in_during_a_fast_stop(settings: Settings) -> Non
             with pytest.raises((QueryFailed, psycopg2.OperationalError)) as refused:
                 log_in()
             errors.append(str(refused.value))
+        # In a shell's background job, `sleep` inherits an ignored SIGINT.
+        stand_in.terminate()
 
     server = postgres.Server(settings, Volume(settings.volume), lambda: None)
-    server._spawn(["sleep", "60"])
+    stand_in = server._spawn(["sleep", "60"])
     server._hurry_walsenders = while_stopping
     server.ask(talk, "SELECT 1", 1)
     server.stop()
