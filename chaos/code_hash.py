@@ -21,8 +21,6 @@ from cluster.offline import sources
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 
-NOT_CODE = ("README.md", "conftest.py")
-"""Files beside the sources that no image runs. `files_of` already leaves out the folders named `tests`."""
 COMPARED = ("StatefulSet", "Deployment", "ConfigMap", "PodDisruptionBudget")
 REGENERATE = "make prove ARGS=--report"
 """The command that regenerates every page from results/. It needs no cluster."""
@@ -37,8 +35,7 @@ def code_hash(root: Path) -> str:
         for path in inputs
         for file in files_of(root / path)
         # Hidden files inside a folder are an editor's or a tool's, and differ between machines.
-        if file.name not in NOT_CODE
-        and not any(part.startswith(".") for part in file.relative_to(root / path).parts)
+        if not any(part.startswith(".") for part in file.relative_to(root / path).parts)
     ]
     return content_key(files, root=root)
 

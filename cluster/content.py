@@ -6,8 +6,9 @@ from collections.abc import Iterable
 from pathlib import Path
 
 IGNORED = frozenset({"__pycache__", "tests", ".mypy_cache", ".pytest_cache", ".ruff_cache", "node_modules"})
+NOT_CODE = frozenset({"README.md", "conftest.py"})
 MODEL_CHECKER = "ha/quorum/model"
-"""Excluded from the images by .dockerignore, so editing it must not change their tags."""
+"""These are excluded from the images by .dockerignore, so editing them must not change the images' tags."""
 KEY_LENGTH = 12
 
 
@@ -18,7 +19,7 @@ def files_of(path: Path) -> list[Path]:
     found: list[Path] = []
     for folder, below, names in os.walk(path):
         below[:] = [name for name in set(below) - IGNORED if not Path(folder, name).match(MODEL_CHECKER)]
-        found += (Path(folder, name) for name in names if name not in IGNORED and not name.endswith(".pyc"))
+        found += (Path(folder, name) for name in set(names) - IGNORED - NOT_CODE if not name.endswith(".pyc"))
     return sorted(file for file in found if file.is_file())
 
 

@@ -44,7 +44,9 @@ def test_every_change_changes_the_key(tree: Path, change: str) -> None:
     assert key(tree) != before
 
 
-@pytest.mark.parametrize("path", ["tests/test_b.py", "__pycache__/a.pyc", "a.pyc"])
+@pytest.mark.parametrize(
+    "path", ["tests/test_b.py", "__pycache__/a.pyc", "a.pyc", "README.md", "conftest.py"]
+)
 def test_files_that_no_image_contains_do_not_change_the_key(tree: Path, path: str) -> None:
     before = key(tree)
     (tree / path).parent.mkdir(exist_ok=True)
