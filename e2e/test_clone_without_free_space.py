@@ -11,6 +11,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
 from e2e.support.small_volume import free_mb, small_volume
 from e2e.support.waiting import eventually
+from e2e.test_promoted_by_hand import PROMOTE
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -48,7 +49,7 @@ def test_a_standby_is_cloned_in_place_of_its_old_data(
         with recorded("standbys-restarted") as live:
             # Trigger a clone by promoting the standby by hand. A standby that is promoted without an election gets
             # cloned again.
-            psql(kubectl, standby, "SELECT pg_promote(false)")
+            kubectl("exec", standby, "--container=postgres", "--", *PROMOTE)
             eventually(
                 lambda: kubectl("logs", standby, "--container=postgres"),
                 lambda output: GIVEN_UP in output,
