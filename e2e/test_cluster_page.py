@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from pathlib import Path
-from threading import Thread
 
 import pytest
 import requests
@@ -12,6 +11,7 @@ from cluster.settings import Settings
 from e2e.conftest import BUILD
 from e2e.support.browser import Browser, browser
 from e2e.support.kubectl import Kubectl
+from e2e.support.planned_work import injected
 from e2e.support.waiting import eventually
 
 DESKTOP, PHONE = (1000, 900), (390, 844)
@@ -38,25 +38,30 @@ def test_the_page_lists_instances_but_no_pod_addresses(settings: Settings, targe
 
 
 @pytest.mark.full
-def test_the_page_shows_a_failover_without_a_reload(page: Browser, kubectl: Kubectl) -> None:
+def test_the_page_shows_a_failover_without_a_reload(
+    page: Browser, target: KindTarget, kubectl: Kubectl
+) -> None:
     page.size(*DESKTOP)
     lost = page.value(PRIMARY)
     assert lost
     pictures = iter(range(1000))
-    seen: list[str] = []
 
     def probe() -> str:
         path: Path = PICTURES / f"desk-{next(pictures):03}.png"
         page.picture(path)
-        seen.append(page.value(PRIMARY))
-        return seen[-1]
+        return page.value(PRIMARY)
 
-    # Delete in a thread, because the failover may finish before kubectl returns.
-    loss = Thread(target=kubectl, args=("delete", "pod", lost, "--grace-period=0", "--force"))
-    loss.start()
-    now = eventually(probe, lambda primary: primary not in ("", lost), within=HEALED_S)
-    assert "" in seen, "the page never showed the state without a primary"
-    loss.join()
+    # The cordon keeps the lost instance from returning and resuming while the election is held up.
+    node = kubectl.get("pod", lost)["spec"]["nodeName"]
+    kubectl("cordon", node)
+    try:
+        # A failover can fit between two of the page's polls, so a voter hangs until the page shows no primary.
+        with injected(target, "agent-paused", max(set(target.facts().members) - {lost})):
+            target.fault("pod-lost", lost).inject()
+            eventually(probe, lambda primary: primary == "", within=HEALED_S)
+        now = eventually(probe, lambda primary: primary not in ("", lost), within=HEALED_S)
+    finally:
+        kubectl("uncordon", node)
     eventually(lambda: page.value(NEWEST), lambda name: name == now, within=HEALED_S)
     page.picture(PICTURES / "healed.png")
     page.size(*PHONE)
