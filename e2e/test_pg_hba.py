@@ -22,7 +22,10 @@ from e2e.support.waiting import eventually
 RELOADED_S = 20
 """Timeout for a reload. Agents poll the settings every 5 s; the rest is margin."""
 ROLE, PASSWORD = "ruled", "only-for-this-test"
-COUNT = "SELECT count(*) FROM pg_hba_file_rules WHERE auth_method = 'reject' AND type = 'host'"
+COUNT = """
+SELECT count(*) FROM pg_hba_file_rules WHERE auth_method = 'reject' AND type = 'host' AND user_name = '{all}'
+"""
+"""Leaves out kube-flask's own rule, which rejects the temporary roles of moves and restores."""
 Apply = Callable[[str], None]
 
 
