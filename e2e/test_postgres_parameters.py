@@ -120,7 +120,8 @@ def test_a_value_that_prevents_startup_stalls_the_rollout_at_the_first_instance(
     target: KindTarget, kubectl: Kubectl, apply: Apply
 ) -> None:
     probe, before = partial(parameter_values, target, kubectl, "shared_preload_libraries"), pods(target)
-    usual, first = probe(), target.facts().members[-1]
+    # A rollout begins with the highest ordinal, but replaces the primary last.
+    usual, first = probe(), max(set(target.facts().members) - {primary(target).name})
     apply({"shared_preload_libraries": "nobodys"})
     log = partial(kubectl, "logs", first, "--container=postgres")
     eventually(
