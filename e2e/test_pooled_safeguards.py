@@ -72,17 +72,31 @@ def unreachable_poolers(target: KindTarget) -> list[str]:
     return unreachable
 
 
-@pytest.fixture(params=SAFEGUARDS)
-def missing(
-    request: pytest.FixtureRequest, target: KindTarget, settings: Settings, _leaves_it_healthy: None
-) -> Iterator[Safeguard]:
-    """Redeploy the platform with one safeguard disabled."""
-    name, safeguard = request.param, SAFEGUARDS[request.param]
-    change = {f"agents/{safeguard.pods}": {"failpoints": {name: True}}}
-    with Platform(settings, settings.logs / "safeguards.log", print).changing() as deploy:
+@pytest.fixture(scope="module")
+def disable(settings: Settings, _module_leaves_it_healthy: None) -> Iterator[Callable[[str], None]]:
+    """Yield a function that deploys one failpoint in place of the previous one."""
+    platform, mutated = Platform(settings, settings.logs / "safeguards.log", print), set[str]()
+
+    def replace_failpoint(name: str) -> None:
+        pods = SAFEGUARDS[name].pods
+        # A deployment replaces only these pods, so the others would keep their failpoint.
+        if mutated - {pods}:
+            platform.restore()
+            mutated.clear()
+        mutated.add(pods)
+        change = {f"agents/{pods}": {"failpoints": {name: True}}}
         deploy(replace(MUTANTS["async"], name=name, how=f"failpoint {name}", change=change))
-        eventually(partial(unreachable_poolers, target), lambda pods: not pods, within=DEADLINES.healthy)
-        yield safeguard
+
+    with platform.changing() as deploy:
+        yield replace_failpoint
+
+
+@pytest.fixture(params=SAFEGUARDS)
+def missing(request: pytest.FixtureRequest, target: KindTarget, disable: Callable[[str], None]) -> Safeguard:
+    """Redeploy the platform with one safeguard disabled."""
+    disable(request.param)
+    eventually(partial(unreachable_poolers, target), lambda pods: not pods, within=DEADLINES.healthy)
+    return SAFEGUARDS[request.param]
 
 
 def test_disabling_a_safeguard_fails_its_test(missing: Safeguard, request: pytest.FixtureRequest) -> None:
