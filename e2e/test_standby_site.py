@@ -101,71 +101,6 @@ def test_switches_there_and_back_lose_nothing_and_copy_nothing(sites, measured, 
     assert max(downtimes) < SWITCH_S
 
 
-@contextmanager
-def at_each_step(sites, call):
-    """Call a function with each step that an instance logs from now on, and with its site and pod."""
-    is_over, readers = threading.Event(), []
-    since = f"--since-time={datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-    def read(site, pod):
-        while not is_over.wait(0.5):
-            command = site.command("logs", "--follow", since, pod, "--container=postgres")
-            with subprocess.Popen(
-                command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
-            ) as reader:
-                readers.append(reader)
-                for line in reader.stdout:
-                    for step in (step for step in STEPS if f"decision site: {step}" in line):
-                        call(step, site, pod)
-
-    for site in (sites.east, sites.west):
-        for pod in INSTANCES:
-            threading.Thread(target=read, args=(site, pod), daemon=True).start()
-    try:
-        yield
-    finally:
-        is_over.set()
-        for reader in readers:
-            reader.kill()
-
-
-@pytest.fixture(scope="module")
-def slow_steps(sites):
-    """Pause after each step, so that a kill lands before the next. The rollout must not change the active site."""
-    active, standby = sites.roles()
-    for site in (active, standby):
-        site.apply("failpoints.hold_in_site_switch=3")
-    for site in (active, standby):
-        site.await_rollout()
-    assert sites.roles() == (active, standby)
-
-
-@pytest.mark.parametrize("victim", ["instance", "site"])
-def test_a_switch_survives_a_kill_after_each_step(sites, slow_steps, victim):
-    """The command is killed too, and run again. The instance is the one that has taken the step."""
-    to, left, killed = sites.roles()[1], dict.fromkeys(STEPS, True), queue.Queue()
-
-    def kill(step, site, pod):
-        if left.pop(step, False):
-            site.crash(INSTANCES if victim == "site" else [pod])
-            killed.put(f"killed after: {step}, on {pod} of {site.name}")
-
-    with SiteWriters(sites) as writers, at_each_step(sites, kill):
-        writers.switches.append((time.monotonic(), to.name))
-        for _ in STEPS:
-            with subprocess.Popen(
-                sites.command("switch", f"--to={to.name}"), cwd=sites.settings.root
-            ) as command:
-                try:
-                    print(killed.get(timeout=2 * DEADLINES.healthy))
-                finally:
-                    command.kill()
-        assert sites.run("switch", f"--to={to.name}").returncode == 0
-        writers.await_writes()
-    assert sites.roles()[0] is to
-    assert writers.findings(to) == writers.overlaps() == []
-
-
 def test_a_takeover_keeps_all_up_to_the_printed_time_and_the_rest_is_recoverable(sites, measured):
     lost, standby = sites.roles()
     lineage, offset = lost.wait_for_backup(), time.time() - time.monotonic()
@@ -243,3 +178,71 @@ def test_the_standby_recovers_from_a_gap_in_the_archive(sites):
         standby.identities, lambda now: all(now) and not set(now) & set(before), within=2 * DEADLINES.healthy
     )
     assert_follows(sites)
+
+
+@contextmanager
+def at_each_step(sites, call):
+    """Call a function with each step that an instance logs from now on, and with its site and pod."""
+    is_over, readers = threading.Event(), []
+    since = f"--since-time={datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+    def read(site, pod):
+        while not is_over.wait(0.5):
+            command = site.command("logs", "--follow", since, pod, "--container=postgres")
+            with subprocess.Popen(
+                command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+            ) as reader:
+                readers.append(reader)
+                for line in reader.stdout:
+                    for step in (step for step in STEPS if f"decision site: {step}" in line):
+                        call(step, site, pod)
+
+    for site in (sites.east, sites.west):
+        for pod in INSTANCES:
+            threading.Thread(target=read, args=(site, pod), daemon=True).start()
+    try:
+        yield
+    finally:
+        is_over.set()
+        for reader in readers:
+            reader.kill()
+
+
+@pytest.fixture(scope="module")
+def slow_steps(sites):
+    """Pause after each step, so that a kill lands before the next. The rollout must not change the active site.
+
+    The pauses stay, and would count against the time limits of other tests. So the tests with this fixture come last.
+    """
+    active, standby = sites.roles()
+    for site in (active, standby):
+        site.apply("failpoints.hold_in_site_switch=3")
+    for site in (active, standby):
+        site.await_rollout()
+    assert sites.roles() == (active, standby)
+
+
+@pytest.mark.parametrize("victim", ["instance", "site"])
+def test_a_switch_survives_a_kill_after_each_step(sites, slow_steps, victim):
+    """The command is killed too, and run again. The instance is the one that has taken the step."""
+    to, left, killed = sites.roles()[1], dict.fromkeys(STEPS, True), queue.Queue()
+
+    def kill(step, site, pod):
+        if left.pop(step, False):
+            site.crash(INSTANCES if victim == "site" else [pod])
+            killed.put(f"killed after: {step}, on {pod} of {site.name}")
+
+    with SiteWriters(sites) as writers, at_each_step(sites, kill):
+        writers.switches.append((time.monotonic(), to.name))
+        for _ in STEPS:
+            with subprocess.Popen(
+                sites.command("switch", f"--to={to.name}"), cwd=sites.settings.root
+            ) as command:
+                try:
+                    print(killed.get(timeout=2 * DEADLINES.healthy))
+                finally:
+                    command.kill()
+        assert sites.run("switch", f"--to={to.name}").returncode == 0
+        writers.await_writes()
+    assert sites.roles()[0] is to
+    assert writers.findings(to) == writers.overlaps() == []
