@@ -14,6 +14,7 @@ from e2e.conftest import Measured
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
+from ha.backup.report import backup_status
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -88,6 +89,12 @@ def test_one_instance_serves_restarts_and_grows_to_three(single: OtherDeployment
     start_writer(single)
     first = acknowledged(single)
     assert first.keys() <= stored("--host=pgpool-ro")
+    # The agent refuses the request while its first backup is running.
+    eventually(
+        lambda: backup_status(single.report()["nodes"]),
+        lambda backups: bool(backups and backups["last"] and not backups["running"]),
+        within=DEADLINES.healthy,
+    )
     ha("backup")
     with pytest.raises(Refused, match="only voting instance"):
         ha("switchover")
