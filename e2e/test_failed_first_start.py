@@ -34,8 +34,6 @@ def advice(other: OtherDeployment, about: str) -> str:
 def test_status_names_the_commands_that_correct_the_class_and_the_image(other: OtherDeployment) -> None:
     # The class comes first: a pod without a volume is not scheduled, and once it has one the class is final.
     other.apply(WRONG_IMAGE, WRONG_CLASS)
-    # Until the Job has created this Secret, the status also prints the command that restores a deleted one.
-    eventually(lambda: other("get", "secret/kube-flask", "--output=name"), bool, within=DEADLINES.healthy)
     about_class = advice(other, '"missing" not found')
     other.synth(WRONG_IMAGE)
     other.follow(about_class)

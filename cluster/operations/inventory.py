@@ -21,6 +21,9 @@ Object = Mapping[str, Any]
 UNKNOWN_KIND = "the server doesn't have a resource type"
 APPLY = "apply the manifests again (kubectl apply --server-side -f dist, or helm upgrade)"
 UPGRADE = "run helm upgrade with the same chart and values"
+NOT_YET_CREATED = (
+    "at the first start, wait for the Job create-secret; otherwise restore it from your own copy"
+)
 NO_READY_POD = "no ready pod"
 THREADS = 4
 
@@ -57,19 +60,17 @@ def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
             zip(resources, threads.map(partial(_existing, kubectl, entries), resources), strict=True)
         )
     secrets = json.loads(config.get("data", {}).get("objects.json", "{}")).get("secrets", {})
-    found = [
-        *_missing_secrets(installation, kubectl, secrets),
-        *compare(entries, existing, kubectl.get("services,pods", installation.selector())["items"]),
-    ]
+    live = kubectl.get("services,pods", installation.selector())["items"]
+    found = [*_missing_secrets(installation, kubectl, secrets, live), *compare(entries, existing, live)]
     if HELM_RELEASE in config.get("metadata", {}).get("annotations", {}):
         return [replace(one, remedy=one.remedy.replace(APPLY, UPGRADE)) for one in found]
     return found
 
 
 def _missing_secrets(
-    installation: Installation, kubectl: Kubectl, by_kind: Mapping[str, Sequence[str]]
+    installation: Installation, kubectl: Kubectl, by_kind: Mapping[str, Sequence[str]], live: Sequence[Object]
 ) -> list[Problem]:
-    """Return the deleted Secrets, grouped by their remedy."""
+    """Return the missing Secrets, grouped by their remedy."""
     entries = [Entry("Secret", "", name) for names in by_kind.values() for name in names]
     if not entries:
         return []
@@ -81,12 +82,19 @@ def _missing_secrets(
         f"{ours} exec deploy/{installation.named('pgpool')} -- ha secrets export | "
         f"{ours} exec -i sts/{installation.named('postgres')} -- ha secrets recover | {ours} create -f -",
     )
-    remedies = dict.fromkeys(("passwords", "passphrase", "role"), recover) | {"issued": (APPLY, "")}
+    generated = recover if any(map(_is_started_pooler, live)) else (NOT_YET_CREATED, "")
+    remedies = dict.fromkeys(("passwords", "passphrase", "role"), generated) | {"issued": (APPLY, "")}
     missing: dict[tuple[str, str], list[str]] = {}
     for kind, names in by_kind.items():
         for name in sorted(set(names) - existing):
             missing.setdefault(remedies.get(kind, ("create it again", "")), []).append(f"Secret {name}")
     return [Problem(f"missing: {', '.join(names)}", *remedy) for remedy, names in missing.items()]
+
+
+def _is_started_pooler(one: Object) -> bool:
+    """Return whether this is a pooler pod that has read its Secrets, and so can export them."""
+    is_pooler = one["kind"] == "Pod" and one["metadata"]["labels"].get("app.kubernetes.io/name") == "pgpool"
+    return is_pooler and one["status"].get("phase") != "Pending"
 
 
 def _existing(kubectl: Kubectl, entries: Sequence[Entry], resource: str) -> set[str] | None:

@@ -118,6 +118,14 @@ def test_every_deleted_secret_is_named_with_a_remedy(applied):
         assert ("ha secrets recover" in problem.command) is is_generated
 
 
+def test_no_secret_is_restored_from_pods_before_a_pooler_has_started(applied):
+    secret = {"kind": "Secret", "metadata": {"name": applied.settings.secret}}
+    first = status(applied, deleted=secret, down=applied.one("Deployment", applied.settings.named("pgpool")))[
+        0
+    ]
+    assert (first.what, first.command) == (f"missing: {title(secret)}", "")
+
+
 def test_ha_status_can_check_every_secret_but_may_read_neither_the_ca_nor_the_pull_secret(applied):
     named = applied.settings.named
     expected = json.loads(applied.one("ConfigMap", named("ha"))["data"]["objects.json"])
