@@ -1,6 +1,7 @@
 """Neither a deleted Service nor a cached DNS answer stops writes or hides a replaced pod."""
 
 import json
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -56,6 +57,8 @@ def test_a_deleted_service_stops_no_writes(target: KindTarget, kubectl: Kubectl,
             )
             # Only the missing Service, which clients without a pooler need, makes the cluster unhealthy.
             assert (set(report["why"]) - set(report["warnings"]), primary(target).name) == (set(), before)
+            # The API server reports the deletion at once, but DNS goes on answering from its cache.
+            time.sleep(CACHE_S)
             writers.wait_for_each()
         assert (writers.failed(), writers.lost()) == ([], set())
 
