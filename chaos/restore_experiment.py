@@ -126,6 +126,7 @@ class RestoredCluster:
         self._settings, self._shell, self._secret, self._mark_sql = settings, Shell(log), secret, mark_sql
         self._source = (*settings.kubectl, "--namespace", settings.namespace)
         self._restored = (*settings.kubectl, "--namespace", NAMESPACE)
+        self._lineage = ""
 
     def __enter__(self) -> RestoredCluster:
         """Take a full backup, then create the second namespace with a copy of the backup passphrase."""
@@ -133,8 +134,10 @@ class RestoredCluster:
         before = self._until(self._backup, BACKED_UP_S, f"there is no backup; {ADVICE}")["last"]
         command = [*self._source, "exec", "statefulset/postgres", "--", "ha", "backup", "--full"]
         self._until(lambda: self._shell.try_output(command), BACKED_UP_S, "no backup could be started")
-        self._until(
-            lambda: (status := self._backup()) and status["last"] > before, BACKED_UP_S, "no backup was made"
+        self._lineage = self._until(
+            lambda: (status := self._backup()) and status["last"] > before and status["lineage"],
+            BACKED_UP_S,
+            "no backup was made",
         )
         # An earlier run's namespace may still be terminating, and would take the new objects with it.
         gone = ("wait", "--for=delete", f"namespace/{NAMESPACE}", f"--timeout={GONE_S:.0f}s")
@@ -162,7 +165,12 @@ class RestoredCluster:
         archived = partial(self._backup, idle=True)
         if not (backup := wait_until(archived, ARCHIVED_S, every_s=POLL_S)):
             raise RestoreFailed(f"WAL archiving did not catch up within {ARCHIVED_S:g} s")
-        self._restore(str(backup["lineage"]), recovery_target)
+        # A new lineage has a new backup, whose restore would not cross the failovers and would hide the gap before it.
+        if backup["lineage"] != self._lineage:
+            raise RestoreFailed(
+                f"The lineage {self._lineage} was abandoned, which leaves a time without restores"
+            )
+        self._restore(self._lineage, recovery_target)
         # The first statement fails until the instance has finished recovery and is primary.
         statements = (
             "SELECT pg_current_xact_id() IS NULL",

@@ -138,7 +138,7 @@ token-off:
 archive-gate-open:
   safety: archiving only WAL that a standby has received
   # Two standbys of the same primary are promoted one after the other. Both create the same timeline ID, and the WAL that
-  # the first one archives permanently conflicts with that of the second.
+  # the first one archives conflicts with that of the second, which must then begin a new lineage.
   how: "failpoint archive-gate-open: WAL is archived before any standby has it; also a new WAL segment every 10 s"
   change: {agents/postgres: {failpoints: {archive-gate-open: true}}}
   # Needs the default timing profile, `safe`. A new primary archives nothing for its first 10 s, and with `fast` a
