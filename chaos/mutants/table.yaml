@@ -137,14 +137,14 @@ token-off:
 
 archive-gate-open:
   safety: archiving only WAL that a standby has received
-  # Two standbys of the same primary are promoted one after the other. Both create the same timeline ID, and the WAL that
-  # the first one archives conflicts with that of the second, which must then begin a new lineage.
-  how: "failpoint archive-gate-open: WAL is archived before any standby has it; also a new WAL segment every 10 s"
+  # An isolated primary archives WAL that its successor does not have. The successor must then begin a new lineage, and
+  # the time until its first backup cannot be restored.
+  how: "failpoint archive-gate-open: WAL is archived before any standby has it; also, a primary without a synchronous
+    standby runs two WAL segments ahead, and no fencing"
   change: {agents/postgres: {failpoints: {archive-gate-open: true}}}
-  # Needs the default timing profile, `safe`. A new primary archives nothing for its first 10 s, and with `fast` a
-  # primary without a synchronous standby has fenced itself by then.
-  beside: {agents/postgres: {backup: {lose_at_most_s: 10}}}
-  experiment: two-heirs
+  # Fencing is off, for the control too, because it would stop the old primary before it has archived those segments.
+  beside: {agents/postgres: {failpoints: {long-branch: true, fence-off: true}}}
+  experiment: primary-archives-while-cut
   red: restored
   archives: true
 
