@@ -94,7 +94,7 @@ def _missing_secrets(
 def _is_started_pooler(one: Object) -> bool:
     """Return whether this is a pooler pod that has read its Secrets, and so can export them."""
     is_pooler = one["kind"] == "Pod" and one["metadata"]["labels"].get("app.kubernetes.io/name") == "pgpool"
-    return is_pooler and one["status"].get("phase") != "Pending"
+    return bool(is_pooler and one["status"].get("phase") != "Pending")
 
 
 def _existing(kubectl: Kubectl, entries: Sequence[Entry], resource: str) -> set[str] | None:
