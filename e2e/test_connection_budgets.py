@@ -50,11 +50,13 @@ def test_tenants_that_are_visited_in_turn_stay_within_the_total(
         with closing(log_in(target, endpoint, NAME, dbname=database)) as session:
             execute(session, "SELECT pg_sleep(1.5)")
 
+    # Check this first: once connections are short, PgBouncer closes the idle one for lookups too.
+    visit(TENANTS[0])
+    assert connections(superuser, "usename = 'kube_flask.lookup'") > 0
     with ThreadPoolExecutor(POOL) as threads:
         for database in TENANTS:
             list(threads.map(visit, [database] * POOL))
             assert connections(superuser, "usename = 'todo' AND datname ~ '^budget_tenant'") <= TOTAL
-    assert connections(superuser, "usename = 'kube_flask.lookup'") > 0
 
 
 def test_a_second_role_logs_in_beside_a_saturated_pool(target: KindTarget, superuser: Superuser) -> None:
