@@ -26,7 +26,7 @@ from ha.failover.fencing import is_isolated
 from ha.failover.resizing import is_restart_due
 from ha.failover.start_decision import Resume, Start, StartStandby, decide_start
 from ha.postgres.monitoring.login_check import SLOW_LOGIN_S, why_replace
-from ha.postgres.monitoring.status import NodeStatus, is_confirmed, primary_of, witnesses
+from ha.postgres.monitoring.status import NodeStatus, is_confirmed, primary_of, standbys_needed, witnesses
 from ha.quorum.next_action import StepDown
 from ha.quorum.record import GENESIS, Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, is_majority, largest, proposed, sizes_that_count
@@ -191,6 +191,15 @@ def has_space_to_promote(now: Snapshot) -> bool:
 def is_damaged(now: Snapshot) -> bool:
     """Return whether this standby cannot open its databases."""
     return now.is_standby and bool(now.me.damage)
+
+
+def commits_need_me(now: Snapshot, primary: NodeStatus) -> bool:
+    """Return whether commits would wait while this damaged standby is cloned. Damaged ones go in name order."""
+    if not now.me.streaming or now.quorum.ordinal >= now.quorum.members:
+        return False
+    earlier = [one for one in now.voters.values() if one and one.name < now.me.name]
+    leaving = 1 + sum(bool(one.streaming and one.damage) for one in earlier)
+    return primary.confirming - leaving < standbys_needed(primary, now.quorum.sync_standbys)
 
 
 def has_more_wal(other: NodeStatus | None, me: NodeStatus) -> bool:

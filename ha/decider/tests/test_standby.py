@@ -224,14 +224,25 @@ def test_no_candidate_waits_for_a_damaged_standby(world: World) -> None:
     assert ticks(world, 0.2, ME, DOWN) == ["promote 16"]
 
 
+SERVED, CLONED = replace(LEADER, confirming=2), ["stop: clone from postgres-2"]
+
+
 @pytest.mark.parametrize(
-    ("leader", "done"), [(LEADER, ["stop: clone from postgres-2"]), (replace(LEADER, damage="no files"), [])]
+    ("me", "other", "leader", "done"),
+    [
+        pytest.param(DAMAGED, OTHER, SERVED, CLONED, id="the other standby acknowledges"),
+        pytest.param(DAMAGED, OTHER, replace(SERVED, damage="no files"), [], id="the primary is damaged"),
+        pytest.param(DAMAGED, None, LEADER, [], id="only this standby acknowledges"),
+        pytest.param(replace(DAMAGED, streaming=False), None, LEADER, CLONED, id="it acknowledges nothing"),
+        pytest.param(DAMAGED, replace(DAMAGED, name="postgres-0"), SERVED, [], id="the other goes first"),
+    ],
 )
-def test_a_damaged_standby_is_cloned_from_an_intact_primary(
-    world: World, leader: NodeStatus, done: list[str]
-) -> None:
-    assert ticks(world, 2.5, DAMAGED, leader) == []
-    assert ticks(world, 1, DAMAGED, leader) == done
+def test_a_damaged_standby_is_cloned_from_an_intact_primary_that_does_not_need_it(
+    world, me, other, leader, done
+):
+    world.others.say["postgres-0"] = other
+    assert ticks(world, 2.5, me, leader) == []
+    assert ticks(world, 1, me, leader) == done
 
 
 def test_a_standby_that_is_slow_to_answer_is_not_cloned(
