@@ -7,7 +7,7 @@ import re
 import signal
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -24,7 +24,7 @@ from ha.postgres.config.alter_system import (
     command_line,
 )
 from ha.postgres.data_directory import Volume
-from ha.postgres.limits.backends import is_foreign_walsender, terminate
+from ha.postgres.limits.backends import is_foreign_walsender, is_walsender, terminate
 from ha.postgres.limits.cpu_priority import BELOW_AGENT, title_of
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_query import STATUS, read_status
@@ -40,7 +40,7 @@ T = TypeVar("T")
 FAST_STOP_S = 45.0
 """The timeout of a fast shutdown, which waits for walsenders to send all WAL. The pod's grace period is longer."""
 WALSENDERS_S = 5.0
-"""For how long a fast shutdown repeats SIGTERM to the walsenders of consumers other than the instances."""
+"""For how long a fast shutdown repeats SIGTERM to the walsenders that it does not wait for."""
 STOPPING = "stopping.conf"
 """A file that overrides parameters during a fast shutdown; kube-flask.conf includes it from the run folder."""
 ORPHANS_S = 2.0
@@ -94,6 +94,8 @@ class Server(Child):
         """Called as soon as the postmaster has exited, whatever the reason."""
         self.overrides: Callable[[], Mapping[str, str]] = dict
         """Returns parameters for the next start that neither the settings nor ALTER SYSTEM may change."""
+        self.lagging: Callable[[], Collection[int]] = tuple
+        """Returns the pids of the instances' walsenders for which a fast shutdown must not wait."""
 
     def start(self) -> None:
         """Start the postmaster, after all processes of the previous one have exited."""
@@ -149,19 +151,20 @@ class Server(Child):
 
         PostgreSQL waits until every standby and logical consumer has acknowledged all WAL. So the instances now get the
         short wal_sender_timeout. Many logical consumers acknowledge only once a minute, and a user's own replica may be
-        far behind, so their walsenders are terminated. They get the rest from the next primary.
+        far behind, so their walsenders are terminated, like those of lagging read replicas. They get the rest from the
+        next primary.
         """
         timeout = f"wal_sender_timeout = '{self._settings.timing.wal_sender_timeout_s}s'\n"
         put(self._settings.run / STOPPING, timeout)
-        foreign = []
+        terminated, lagging = [], self.lagging()
         for title, pid in ((title_of(pid), pid) for pid, _, parent, _ in processes() if parent in self.pids):
-            if is_foreign_walsender(title):
+            if is_foreign_walsender(title) or (pid in lagging and is_walsender(title)):
                 if terminate(pid, Reason.SHUTDOWN, "its consumer would delay the shutdown"):
-                    foreign.append(pid)
-            elif " walsender " in title:
+                    terminated.append(pid)
+            elif is_walsender(title):
                 # Signal the walsender directly, because a postmaster that is shutting down does not forward SIGHUP.
                 send(pid, signal.SIGHUP)
-        self._terminate_again(foreign)
+        self._terminate_again(terminated)
 
     def _terminate_again(self, walsenders: list[int]) -> None:
         """Repeat SIGTERM until these walsenders have exited.
@@ -173,7 +176,7 @@ class Server(Child):
         while walsenders and time.monotonic() < deadline:
             self._beat()
             time.sleep(POLL_S)
-            walsenders = [pid for pid in walsenders if is_foreign_walsender(title_of(pid))]
+            walsenders = [pid for pid in walsenders if is_walsender(title_of(pid))]
             for pid in walsenders:
                 send(pid, signal.SIGTERM)
 

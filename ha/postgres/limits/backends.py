@@ -12,7 +12,14 @@ from ha.base.process import send
 from ha.base.terminations import Reason, record
 from ha.postgres.limits.cpu_priority import title_of
 
-__all__ = ["is_foreign_walsender", "is_own_process", "is_parallel_worker", "terminate", "waits_for_standby"]
+__all__ = [
+    "is_foreign_walsender",
+    "is_own_process",
+    "is_parallel_worker",
+    "is_walsender",
+    "terminate",
+    "waits_for_standby",
+]
 
 ADDRESS = r"(\S+\(\d+\)|\[local\])"
 BACKGROUND = re.compile(
@@ -37,9 +44,14 @@ def is_parallel_worker(title: str) -> bool:
     return " parallel worker " in title and not CLIENT.search(title)
 
 
+def is_walsender(title: str) -> bool:
+    """Return whether a process sends WAL to a replica or to a logical consumer."""
+    return bool(WALSENDER.match(title))
+
+
 def is_foreign_walsender(title: str) -> bool:
     """Return whether a process sends WAL to a logical consumer, or to a replica that is none of the instances."""
-    return bool(WALSENDER.match(title)) and not OWN_WALSENDER.match(title)
+    return is_walsender(title) and not OWN_WALSENDER.match(title)
 
 
 def waits_for_standby(title: str) -> bool:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ha.base.failpoints import OFF, Failpoints
+from ha.base.settings import Member
 from ha.base.timeouts import ADVANCED_FOR_S
 from ha.postgres.monitoring.disk_activity import WriteRate
 from ha.postgres.server import Server
@@ -36,6 +37,8 @@ SLOW_DISK_S = 120.0
 takes 40 s at 25 MB/s."""
 BUSY_FOR_S = 1.0
 """For this long after the primary's disk was seen to be busy, all connected standbys count as advancing."""
+LAGGING_BYTES = 1 << 20
+"""A shutdown waits for a read replica that is at most this far behind. That takes a second on a link of 1 MB/s."""
 QUERY_S = 1.0
 PROBE_S = 0.2
 """How long one poll waits for the probe's flush. The next poll goes on waiting."""
@@ -135,6 +138,8 @@ class Prober:
         self._unacknowledged_polls: int | None = None
         self.walsenders: tuple[Walsender, ...] = ()
         """All walsenders as of the last poll, also those of read replicas and backups."""
+        self.lagging_readers: frozenset[int] = frozenset()
+        """The walsenders' pids of the read replicas that would delay a shutdown, as of the last answered poll."""
 
     @property
     def _current(self) -> Progress | None:
@@ -167,6 +172,8 @@ class Prober:
         lsn, rows = self._server.ask(self._reading, POSITIONS, QUERY_S)
         flushed, now = parse_lsn(lsn), time.monotonic()
         self.walsenders = tuple(map(_walsender, rows or ()))
+        behind = (one for one in self.walsenders if flushed - one.flushed > LAGGING_BYTES)
+        self.lagging_readers = frozenset(one.pid for one in behind if Member(one.name).is_reader)
         progress = self._progress = self._progress or Progress(self._members(), flushed, now)
         progress.polled(flushed, self.walsenders, now)
         if self._failpoints.on("long-branch"):

@@ -287,17 +287,22 @@ def test_the_short_walsender_timeout_applies_only_during_a_fast_stop(settings: S
     assert (settings.run / "stopping.conf").read_text() == "wal_sender_timeout = '3s'\n"
 
 
-def test_a_walsender_that_survives_one_sigterm_gets_another(settings: Settings) -> None:
+@pytest.mark.parametrize(
+    ("role", "lags", "code"),
+    [("report", False, -signal.SIGTERM), ("repmgr", True, -signal.SIGTERM), ("repmgr", False, None)],
+)
+def test_a_foreign_or_lagging_walsender_gets_sigterm_until_it_exits(settings, role, lags, code):
     render_config(settings)
-    blocked = "trap 'trap - TERM' TERM; echo; while :; do read -t 0.01; done"
-    title = "postgres: walsender report 10.0.0.1(1) streaming 0/1"
+    blocked = "trap '' HUP; trap 'trap - TERM' TERM; echo; while :; do read -t 0.01; done"
+    title = f"postgres: walsender {role} 10.0.0.1(1) streaming 0/1"
     with subprocess.Popen([title, "-c", blocked], executable="bash", stdin=PIPE, stdout=PIPE) as walsender:
         try:
             walsender.stdout.readline()
             server = postgres.Server(settings, Volume(settings.volume), lambda: None)
             server._child = SimpleNamespace(pid=os.getpid(), poll=lambda: None, returncode=None)
+            server.lagging = lambda: [walsender.pid] * lags
             server._hurry_walsenders()
-            assert walsender.poll() == -signal.SIGTERM
+            assert walsender.poll() == code
         finally:
             walsender.kill()
 
