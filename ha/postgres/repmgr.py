@@ -42,6 +42,8 @@ PROMOTED_S = 300.0
 
 If the promotion completes even later, the instance's data is replaced with a new clone.
 """
+LEFT_RECOVERY = "server is not in standby mode"
+"""Why `pg_ctl promote` refuses once a promotion has updated pg_control."""
 POLL_S = 0.02
 RESTART_EVERY_S = 3.0
 """The minimum interval between starts of repmgrd, which exits while its upstream is unreachable."""
@@ -113,9 +115,13 @@ def _promote_with_pg_ctl(
         run(
             ["pg_ctl", "promote", "--no-wait", "-D", str(settings.volume / "pgdata")],
             timeout_s=COMMAND_LIMIT_S,
+            env={"LC_ALL": "C"},
         )
     except CommandFailed as error:
-        # Wait a little: pg_ctl also fails if repmgr did trigger the promotion, and only its last fsync is left.
+        if error.code is not None and LEFT_RECOVERY not in error.output:
+            # Do not wait: the other standbys need this instance's vote.
+            raise
+        # Either repmgr has triggered the promotion and only its last fsync is left, or a slow pg_ctl may have.
         reason, within_s = str(error), COMMAND_LIMIT_S
     deadline = time.monotonic() + within_s
     while not is_primary():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import threading
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -50,6 +51,26 @@ def test_pg_ctl_promotes_if_repmgr_fails(
     assert standby.commands == ["pg_ctl"]
     with pytest.raises(CommandFailed, match="takes no writes"):
         run(settings, Standby(obeys=False), monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("code", "output", "waits"),
+    [
+        (1, "pg_ctl: could not create promote signal file", False),
+        (1, "pg_ctl: cannot promote server; server is not in standby mode", True),
+        (None, "", True),
+    ],
+)
+def test_a_failure_of_pg_ctl_is_final_unless_a_promotion_may_be_under_way(
+    settings, monkeypatch, code, output, waits
+):
+    def fail(command, **_):
+        raise CommandFailed(command, code, output)
+
+    standby = Standby()
+    monkeypatch.setattr(repmgr, "run", fail)
+    with nullcontext() if waits else pytest.raises(CommandFailed, match=output):
+        repmgr._promote_with_pg_ctl(settings, standby, iter([False, True]).__next__, lambda: None)
 
 
 def test_pg_ctl_is_not_used_if_repmgr_succeeds(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:

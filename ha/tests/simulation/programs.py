@@ -155,7 +155,7 @@ def run(command: Sequence[str], **_: Any) -> str:
         postgres.promote_at = postgres.promote_at or Scheduler.active.now + 0.05
         if command[0] == "pg_ctl" or postgres.wait(lambda: postgres.phase == "primary", 30):
             return ""
-    raise CommandFailed(command, 1, f"PostgreSQL is {postgres.phase}")
+    raise CommandFailed(command, 1, f"server is not in standby mode; it is {postgres.phase}")
 
 
 def ensure_slots(session: Session, settings: Settings, epoch: Epoch) -> None:
