@@ -83,7 +83,9 @@ def _decide(settings: Settings, statuses: Answers, name: str, without: Sequence[
 
 def _command(settings: Settings, name: str, plan: Unlock, without: Sequence[NodeStatus]) -> str:
     absent = " and ".join(settings.member_at(ordinal).name for ordinal in plan.absent)
-    remedy = "wait until the others have fetched that WAL" if without else "bring enough of them back"
+    # Not every standby can fetch that WAL: one that has missed an election cannot (failover.md, rule 22).
+    repair = "unless the others fetch that WAL within a minute, enlarge a full volume or bring the former primary back"
+    remedy = repair if without else "bring enough of them back"
     options = "".join(f" --without {one.name}" for one in without)
     return (
         f"acknowledged writes may be only on {absent}, so no primary is elected: {remedy}. If that is impossible, "
