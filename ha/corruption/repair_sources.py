@@ -21,7 +21,8 @@ from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
 from ha.corruption.verify_copy import CorruptCopy, invalid_files
 from ha.postgres.cloning.clone import Abandoned, fetch, fetch_standby
-from ha.postgres.cloning.clone_replay import checkpoint_for_replay, replay_to_primary
+from ha.postgres.cloning.clone_replay import replay_to_primary
+from ha.postgres.cloning.source_queries import checkpoint_source
 from ha.postgres.data_directory import Volume
 from ha.postgres.monitoring.status import Answers, NodeStatus
 from ha.quorum.record import Epoch, Record
@@ -126,7 +127,8 @@ class Clone:
         restore_command = self._fetch(source)
         suspect = invalid_files(data, self.beat, self.unwanted)
         if suspect:
-            checkpoint_for_replay(self.settings, primary, self.beat)
+            # The replay's shutdown writes its buffers only after a new checkpoint (xlog.c, CreateRestartPoint).
+            checkpoint_source(self.settings, primary, self.beat, self.unwanted)
         if suspect or source != self.primary:
             replay_to_primary(
                 self.settings, data, primary, self.epoch, self.beat, self.unwanted, restore_command

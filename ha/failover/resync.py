@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 
-from ha.base.process import CommandFailed, beating
+from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.base.timeouts import ALONE_S, REWIND_GRACE_S, UNLED_S
 from ha.corruption.repair_sources import Clone, is_out_of_space
@@ -32,7 +32,8 @@ from ha.postgres.cloning.clone import (
     need,
     place,
 )
-from ha.postgres.cloning.rewind import checkpoint_source, rewind
+from ha.postgres.cloning.rewind import rewind
+from ha.postgres.cloning.source_queries import abandonable, checkpoint_source
 from ha.postgres.data_directory import Volume
 from ha.postgres.data_removal import NoKnownCopy, OnInstance, set_aside_data
 from ha.postgres.limits.disk_space import MB
@@ -129,7 +130,7 @@ class Resync:
             time.sleep(SETTLE_S)
 
     def _copy(self, plan: Plan, why_stop: Callable[[], str | None]) -> None:
-        self._ensure_space(plan)
+        self._ensure_space(plan, why_stop)
         self._scan_needed_at = None
         try:
             self._clone(plan, why_stop).run()
@@ -184,11 +185,11 @@ class Resync:
             self._scan.verify_files_written_since(began)
         return True
 
-    def _ensure_space(self, plan: Plan) -> None:
+    def _ensure_space(self, plan: Plan, why_stop: Callable[[], str | None]) -> None:
         """Ensure free space for a clone. If necessary delete the old data, provided that other standbys have it."""
         self._volume.clear_incoming(self._actions.beat)
         with closing(connect_to(self._settings, self._settings.member(plan.primary), STALLED_S)) as source:
-            with beating(self._actions.beat):
+            with abandonable(source, self._actions.beat, why_stop):
                 needed, space = need(source), self._volume.disk_space()
             if space is None:
                 return

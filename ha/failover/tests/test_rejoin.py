@@ -212,6 +212,7 @@ class Copying:
         monkeypatch.setattr(self.volume, "disk_space", lambda: DiskSpace(self.free_mb * MB, 400 * MB))
         monkeypatch.setattr(self.volume, "old_bytes", lambda beat: 300 * MB)
         monkeypatch.setattr(resync, "connect_to", lambda *_, **__: nullcontext())
+        monkeypatch.setattr(resync, "abandonable", lambda *_: nullcontext())
         monkeypatch.setattr(resync, "closing", lambda connection: connection)
         monkeypatch.setattr(resync, "need", lambda _: Need(300 * MB, 50 * MB))
         monkeypatch.setattr(resync, "is_held_by_others", lambda *_: self.held)
@@ -315,7 +316,7 @@ def test_data_without_a_known_copy_is_not_deleted_for_space(copying: Copying) ->
 
 def test_a_corrupt_copy_replaces_nothing(copying: Copying, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repair_sources, "invalid_files", lambda *_: ["base/5/16384"])
-    for name in ("checkpoint_for_replay", "replay_to_primary"):
+    for name in ("checkpoint_source", "replay_to_primary"):
         monkeypatch.setattr(repair_sources, name, lambda *_: None)
     with pytest.raises(repair_sources.NoIntactSource, match="postgres-2: corrupt pages"):
         copying.run()

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import psycopg2.extensions
 
-from ha.base.process import CommandFailed, beating
+from ha.base.process import CommandFailed
 from ha.base.settings import Member, Settings
 from ha.postgres.cloning.clone import (
     STALLED_S,
@@ -29,7 +29,7 @@ from ha.postgres.wal.wal_end import segments
 from ha.postgres.wal.wal_names import history_name, parse_lsn
 from ha.quorum.record import Epoch
 
-__all__ = ["checkpoint_for_replay", "replay_to_primary"]
+__all__ = ["replay_to_primary"]
 
 NEAR_BYTES = 128 * MB
 """The replay is repeated while the primary is further ahead than this, which is half of wal_keep_size."""
@@ -44,16 +44,6 @@ REPLAY = {
     **{"logging_collector": "off", "log_destination": "stderr", "lc_messages": "C"},
     **{"wal_receiver_timeout": f"{STALLED_S:.0f}s", "recovery_target_action": "shutdown"},
 }
-
-
-def checkpoint_for_replay(settings: Settings, primary: Member, beat: Callable[[], None]) -> None:
-    """Write a checkpoint on the primary, so that a following replay leaves all its pages in the copy's files.
-
-    A standby that shuts down writes its buffers only if it has replayed a new checkpoint (xlog.c, CreateRestartPoint).
-    Raises psycopg2.Error.
-    """
-    with closing(connect_to(settings, primary, timeout_s=STALLED_S)) as session, beating(beat):
-        session.cursor().execute("CHECKPOINT")
 
 
 def replay_to_primary(

@@ -10,57 +10,24 @@ import logging
 import os
 import re
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 
-import psycopg2
-
-from ha.base.process import CommandFailed, beating
+from ha.base.process import CommandFailed
 from ha.base.settings import Member, Settings
-from ha.postgres.cloning.clone import STALLED_S, Abandoned, run_copy
+from ha.postgres.cloning.clone import run_copy
 from ha.postgres.config.files import point_at_config
 from ha.postgres.conninfo import conninfo
 from ha.postgres.data_directory import Volume, bytes_in, read_control
-from ha.postgres.replication import connect_to
-from ha.postgres.sessions.deadline import interruptible
 from ha.postgres.sessions.platform_sessions import HOME
 from ha.postgres.wal.wal_names import parse_lsn, segment_named, segment_of
 
-__all__ = ["checkpoint_source", "preserved_wal", "rewind"]
+__all__ = ["preserved_wal", "rewind"]
 
 log = logging.getLogger("ha.provision")
 RECOVERY_S = 3600.0
 """How long pg_rewind may do no I/O. It is idle while it waits for crash recovery in single-user mode."""
 NOTHING_DONE = "no rewind required"
 DIVERGED = re.compile(r"diverged at WAL location (\S+) on")
-
-
-def checkpoint_source(
-    settings: Settings, source: Member, beat: Callable[[], None], unwanted: Callable[[], str | None]
-) -> None:
-    """Run a checkpoint on the primary, because pg_rewind reads the new timeline from its control file.
-
-    Raises psycopg2.Error, and Abandoned if `unwanted` returns a reason meanwhile.
-    """
-    reasons = []
-    with (
-        closing(connect_to(settings, source, timeout_s=STALLED_S)) as session,
-        interruptible(session) as interrupt,
-    ):
-
-        def watch() -> None:
-            beat()
-            if why := unwanted():
-                reasons.append(why)
-                interrupt()
-
-        try:
-            with beating(watch):
-                session.cursor().execute("CHECKPOINT")
-        except psycopg2.Error:
-            if not reasons:
-                raise
-    if reasons:
-        raise Abandoned(reasons[0])
 
 
 def rewind(
@@ -71,7 +38,9 @@ def rewind(
     fork: int | None = None,
     unwanted: Callable[[], str | None] = lambda: None,
 ) -> None:
-    """Run pg_rewind against the primary. Call `checkpoint_source` first, and mark the data as unfinished meanwhile.
+    """Run pg_rewind against the primary. Mark the data as unfinished meanwhile.
+
+    Call `checkpoint_source` first, so that the primary's control file has the new timeline.
 
     fork: the LSN at which the two histories diverged. Raises Abandoned if `unwanted` returns a reason, and
     CommandFailed. It is also a failure if pg_rewind finds no divergence, or one after `fork`: WAL that the primary

@@ -20,6 +20,7 @@ from typing import Any
 
 import psycopg2
 
+from ha.base.process import beating
 from ha.failover.election_timing import ElectionBackOff
 from ha.failover.instance import Instance
 from ha.postgres.cloning.clone import Need
@@ -60,6 +61,7 @@ REPLACEMENTS: dict[str, Any] = {
     "Poller": network.Poller,
     "RepairAttempts": lambda _: type("NoAttempts", (Inert,), {"count": lambda *_: 0})(),
     "StatusFromFiles": type("NoFiles", (Inert,), {"read": lambda _: None}),
+    "abandonable": lambda session, beat, unwanted: beating(beat),
     "accepts_connections": lambda *_: not here().postgres.is_paused,
     "agent_waits_for_disk": programs.waits_for_disk,
     "awaited_segment": lambda: None,

@@ -13,7 +13,8 @@ import pytest
 from ha.base.process import CommandFailed
 from ha.pgpool.tests.test_servers import SETTINGS
 from ha.postgres.cloning.clone import Abandoned
-from ha.postgres.cloning.rewind import checkpoint_source, preserved_wal, rewind
+from ha.postgres.cloning.rewind import preserved_wal, rewind
+from ha.postgres.cloning.source_queries import checkpoint_source
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
@@ -75,7 +76,7 @@ def test_the_wait_for_the_primarys_checkpoint_has_heartbeats_and_can_be_abandone
             super().execute(f"SELECT pg_sleep({30 if why else 0})")
 
     session.cursor_factory = Slow
-    monkeypatch.setattr("ha.postgres.cloning.rewind.connect_to", lambda *_, **__: session)
+    monkeypatch.setattr("ha.postgres.cloning.source_queries.connect_to", lambda *_, **__: session)
     began = time.monotonic()
     with pytest.raises(Abandoned, match=why) if why else nullcontext():
         checkpoint_source(SETTINGS, SETTINGS.members[0], beaten.set, lambda: why)
