@@ -81,9 +81,11 @@ class SessionGate:
         """Update the flags from the instances' latest answers."""
         with self._lock:
             found = next_upstream(facts, self._upstream, held=not self._has_primary, doubted=False)
+            # A site that becomes active again begins at epoch 0, so its new primary can equal the retired one.
+            has_returned = facts.truth is not None and not self._has_primary
             self._has_primary = found is not None
             if found is not None:
-                if found != self._upstream:
+                if has_returned or found != self._upstream:
                     self._is_retired = False
                 self._upstream, self._served_at = found, now
                 self._number = 1 + next(

@@ -112,12 +112,16 @@ def test_a_standby_site_refuses_logins_at_once(tmp_path: Path) -> None:
     assert raised(tmp_path) == {"refuse": 1}
 
 
-def test_a_retired_site_refuses_logins_until_it_has_a_new_primary(gate: SessionGate, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("primary", "epoch"), [(1, 2), (0, 1)], ids=["another", "the same name and epoch"])
+def test_a_retired_site_refuses_logins_until_it_has_a_new_primary(gate, tmp_path, primary, epoch):
     gate.apply(FIRST, {"site": {"retirement": {"to": "b"}}}, 0)
+    # The first answers are from before the shutdown.
+    for seen in (facts(0), facts(None), facts(None, error="shutting down", refuses=True)):
+        gate.follow(seen, 1)
+        assert raised(tmp_path) == {"refuse": 1}
     gate.follow(facts(None), 1)
-    assert raised(tmp_path) == {"refuse": 1}
-    gate.follow(facts(1, epoch=2), 2)
-    assert raised(tmp_path) == {"open": 2}
+    gate.follow(facts(primary, epoch=epoch), 2)
+    assert raised(tmp_path) == {"open": primary + 1}
 
 
 def test_a_terminating_pod_admits_no_login_again(gate: SessionGate, tmp_path: Path) -> None:
