@@ -25,7 +25,7 @@ from cluster import manifests
 from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.platform import pgpool_endpoints, psql, query, wait_new_primary
+from e2e.support.platform import pgpool_endpoints, psql, query, switch_over, wait_new_primary
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 from ha.base.settings import SECRETS
@@ -236,6 +236,23 @@ def test_volumes_of_an_earlier_cluster_are_cloned(
             platform.check(3)
 
 
+def switch_over_beside_a_lagging_reader(target: KindTarget, kubectl: Kubectl, primary: str) -> None:
+    """Check that the shutdown disconnects a read replica that is far behind."""
+    reader = "postgres-reader-0"
+    [receiver] = psql(kubectl, reader, "SELECT pid FROM pg_stat_wal_receiver")
+    [sender] = psql(
+        kubectl, primary, f"SELECT pid FROM pg_stat_replication WHERE application_name = '{reader}'"
+    )
+    kubectl("exec", reader, "--", "sh", "-c", f"kill -STOP {receiver}")
+    try:
+        psql(kubectl, primary, "SELECT pg_logical_emit_message(true, 'lag', repeat('x', 5000000))")
+        switch_over(target, kubectl)
+    finally:
+        kubectl("exec", reader, "--", "sh", "-c", f"kill -CONT {receiver} || true")
+    log = kubectl("logs", primary, "--container=postgres")
+    assert re.search(rf"terminating pid {sender} .*reason=shutdown", log)
+
+
 @pytest.mark.full
 def test_read_replicas_serve_reads_but_neither_vote_nor_acknowledge(
     target: KindTarget, settings: Settings, platform: Platform, recorded: Recorded
@@ -253,6 +270,9 @@ def test_read_replicas_serve_reads_but_neither_vote_nor_acknowledge(
     assert serving() == readers | set(target.facts().members) - {primary}
     states = "SELECT sync_state FROM pg_stat_replication WHERE application_name LIKE '%reader%'"
     assert psql(kubectl, primary, states, ROWS, database="repmgr") == ["async", "async", "3"]
+    switch_over_beside_a_lagging_reader(target, kubectl, primary)
+    platform.wait(lambda status: status["healthy"])
+    primary = platform.primary()
     # Cut off from the voting standbys, the primary still reaches the read replicas. It must step down anyway.
     with recorded(WRITERS.without(["pgpool-read"])) as live:
         cut = live.inject("members-cut", "primary<>standbys")
