@@ -15,7 +15,7 @@ from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.diagnosis import Problem
 from cluster.operations.installation import CONFIG_MAP, HELM_RELEASE, Installation
 
-__all__ = ["NO_READY_POD", "Entry", "check", "compare"]
+__all__ = ["NO_READY_POD", "Entry", "check", "compare", "is_ready"]
 
 Object = Mapping[str, Any]
 UNKNOWN_KIND = "the server doesn't have a resource type"
@@ -141,7 +141,7 @@ def compare(
 
 def _with_ready_pod(live: Sequence[Object]) -> Iterator[tuple[str, str]]:
     """Yield the kind and name of each Service and workload that has a ready pod."""
-    ready = [one["metadata"] for one in live if one["kind"] == "Pod" and _is_ready(one)]
+    ready = [one["metadata"] for one in live if one["kind"] == "Pod" and is_ready(one)]
     for pod in ready:
         for owner in pod.get("ownerReferences", ()):
             # A ReplicaSet has its Deployment's name, followed by a hash.
@@ -157,6 +157,7 @@ def _with_ready_pod(live: Sequence[Object]) -> Iterator[tuple[str, str]]:
             yield "Service", service["metadata"]["name"]
 
 
-def _is_ready(pod: Object) -> bool:
+def is_ready(pod: Object) -> bool:
+    """Return whether the pod is ready and not terminating."""
     conditions = {(one["type"], one["status"]) for one in pod["status"].get("conditions", ())}
     return ("Ready", "True") in conditions and "deletionTimestamp" not in pod["metadata"]

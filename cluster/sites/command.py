@@ -147,7 +147,7 @@ def _why_not_in(phase: str, state: State) -> str | None:
 
 
 def _await_active(site: Site, shell: Shell) -> str:
-    _await(shell, WAIT_S, lambda: _why_not_in("active", site.state(shell)))
+    _await(shell, WAIT_S, lambda: _why_not_in("active", site.state(shell)) or site.why_no_login(shell))
     return f"the site is active and healthy; point the applications at {site.installation}"
 
 

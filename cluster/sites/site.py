@@ -10,6 +10,7 @@ from typing import Any
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import contexts
 from cluster.operations.installation import CONFIG_MAP, STATEFUL_SET, Installation, installation_of
+from cluster.operations.inventory import is_ready
 from cluster.operations.status import site_state
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
@@ -82,6 +83,15 @@ class Site:
         except StepFailed as failure:
             return State(problems=[str(failure)])
         return State(**{each.name: found[each.name] for each in fields(State) if each.name in found})
+
+    def why_no_login(self, shell: Shell) -> str | None:
+        """Return why clients cannot log in, or None. A pooler pod is ready once a login at port 5432 works."""
+        kubectl = self.installation.kubectl(shell, log_output=False)
+        try:
+            poolers = kubectl.get("pods", self.installation.selector("pgpool"), timeout_s=FIND_S)["items"]
+        except KubectlError as error:
+            return error.reason
+        return None if any(map(is_ready, poolers)) else "the site is active, but no pooler pod is ready"
 
     def order(self, shell: Shell, action: str, *options: str) -> None:
         """Send an order. Raises StepFailed with the agent's refusal."""

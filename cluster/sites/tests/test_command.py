@@ -1,8 +1,11 @@
-"""What a takeover asks of the other site."""
+"""What a takeover asks of the other site, and when it reports success."""
+
+from types import SimpleNamespace
 
 import pytest
 
 from cluster.operations.installation import Installation
+from cluster.shell import StepFailed
 from cluster.sites import command
 from cluster.sites.site import Site, State
 
@@ -29,3 +32,17 @@ def test_a_takeover_describes_the_other_site_without_a_second_query(monkeypatch,
     command._plan_takeover(west, None, said.append, is_confirmed=True, others=[east])
     assert asked == ["west"]
     assert any(line.startswith("east,") and words in line for line in said)
+
+
+def test_an_active_site_without_a_ready_pooler_is_no_success(monkeypatch):
+    ready = {"type": "Ready", "status": "False"}
+    pods = {"items": [{"metadata": {}, "status": {"conditions": [ready]}}]}
+    kubectl = SimpleNamespace(get=lambda *_, **__: pods)
+    monkeypatch.setattr(Installation, "kubectl", lambda *_, **__: kubectl)
+    monkeypatch.setattr(Site, "state", lambda *_: State("active"))
+    monkeypatch.setattr(command, "WAIT_S", 0.0)
+    site, shell = Site("west", Installation((), "west", "kind"), (), {}), SimpleNamespace(say=print)
+    with pytest.raises(StepFailed, match="no pooler pod is ready"):
+        command._await_active(site, shell)
+    ready["status"] = "True"
+    assert command._await_active(site, shell).startswith("the site is active and healthy")
