@@ -188,14 +188,20 @@ def has_space_to_promote(now: Snapshot) -> bool:
 
 
 @timed
-def is_damaged(now: Snapshot) -> bool:
-    """Return whether this standby cannot open its databases."""
-    return now.is_standby and bool(now.me.damage)
+def may_reclone_damaged(now: Snapshot) -> bool:
+    """Return whether this standby cannot open its databases, and its primary is intact and can spare it.
+
+    All of that must last: a standby does not stream for a moment after an election, and the primary notices late that
+    another standby has stopped.
+    """
+    if not now.is_standby or not now.me.damage or (primary := now.followed) is None:
+        return False
+    return not primary.damage and not _commits_need_me(now, primary)
 
 
-def commits_need_me(now: Snapshot, primary: NodeStatus) -> bool:
+def _commits_need_me(now: Snapshot, primary: NodeStatus) -> bool:
     """Return whether commits would wait while this damaged standby is cloned. Damaged ones go in name order."""
-    if not now.me.streaming or now.quorum.ordinal >= now.quorum.members:
+    if not (now.me.streaming or now.receives_in_agent) or now.quorum.ordinal >= now.quorum.members:
         return False
     earlier = [one for one in now.voters.values() if one and one.name < now.me.name]
     leaving = 1 + sum(bool(one.streaming and one.damage) for one in earlier)

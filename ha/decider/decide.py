@@ -222,8 +222,7 @@ def reclone_damaged_data(now: Snapshot) -> Action | None:
     primary = now.followed
     if primary is None or primary.leads == now.resync_blocked:
         return None
-    is_damaged = now.held_s(when.is_damaged) > timeouts.DAMAGED_S
-    if is_damaged and not primary.damage and not when.commits_need_me(now, primary):
+    if now.held_s(when.may_reclone_damaged) > timeouts.DAMAGED_S:
         return Reclone(f"it cannot open its databases: {now.me.damage}", primary)
     if now.held_s(when.is_turn_to_reclone) >= timeouts.RECLONE_SETTLE_S:
         return Reclone(f"corrupt pages in {', '.join(now.me.corrupt)}", primary, is_repair=True)

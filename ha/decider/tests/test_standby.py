@@ -245,6 +245,12 @@ def test_a_damaged_standby_is_cloned_from_an_intact_primary_that_does_not_need_i
     assert ticks(world, 1, me, leader) == done
 
 
+def test_a_damaged_standby_that_commits_need_is_not_cloned_while_it_reconnects(world):
+    world.others.say["postgres-0"] = None
+    assert ticks(world, 5, DAMAGED, LEADER) == []
+    assert ticks(world, 1, replace(DAMAGED, streaming=False), LEADER) == []
+
+
 def test_a_standby_that_is_slow_to_answer_is_not_cloned(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
