@@ -189,7 +189,7 @@ def test_a_running_platform_can_switch_to_require(
         *in_pod, "import urllib.request as r; print(r.urlopen('http://localhost:8000/cluster').read())"
     )
     assert f'data-primary="{primary(target).name}"' in page
-    assert "ha backups:" not in kubectl("exec", primary(target).name, "--", "ha", "backups")
+    kubectl("exec", primary(target).name, "--", "ha", "backups")  # Raises if it cannot read.
     for jump in (["tls.mode=disable"], ["tls.mode=require", "tls.secret=another"]):
         with pytest.raises(Refused, match="through prefer"):
             kubectl(
@@ -253,7 +253,7 @@ def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
     apply("tls.secret=shop-tls")
     try:
         apply("tls.secret=shop-tls", "tls.mode=require")
-        assert "ha backups:" not in kubectl("exec", primary(target).name, "--", "ha", "backups")
+        kubectl("exec", primary(target).name, "--", "ha", "backups")  # Raises if it cannot read.
         before = timeline_and_containers(target, kubectl)
         issue_certificate(x509.new_ca("another", datetime.now(UTC), timedelta(days=1)))
         # Changing a pod makes the kubelet refresh its Secret files immediately.
