@@ -17,8 +17,9 @@ from ha.postgres.replication import drop_slots, ensure_slot
 from ha.postgres.server import Server
 from ha.quorum.next_action import why_not_follow
 from ha.quorum.record import Epoch, Record
+from ha.quorum.timeline import RejoinMethod
 
-__all__ = ["NonVotingInstances", "why_foreign"]
+__all__ = ["NonVotingInstances", "lineage_when_following", "why_foreign"]
 
 
 def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | None:
@@ -39,12 +40,24 @@ def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | No
         return "its data is from before a restore"
     # The lineage names the cluster's history in the backup repository. It may be empty on an instance that follows the
     # current primary: the primary assigns it seconds after backups begin, and a streaming instance copies it later.
-    # The same happens with the new lineage after a major upgrade.
+    # A major upgrade begins a new lineage too. A read replica then links only data that is exactly the primary's.
     is_streaming = me.streaming and me.following == primary.leads
-    if mine.lineage != theirs.lineage and (mine.lineage or mine.floor != primary.leads) and not is_streaming:
+    is_unassigned = not mine.lineage and mine.floor == primary.leads
+    will_link = member.is_reader and is_outdated
+    if mine.lineage != theirs.lineage and not (is_unassigned or is_streaming or will_link):
         return "its data is from another lineage"
     # A read replica that cannot follow may simply be cloned: no election relies on its vote record.
     return why_not_follow(mine, primary.leads) if member.is_reader else None
+
+
+def lineage_when_following(member: Member, mine: Record, theirs: Record, way: RejoinMethod) -> str:
+    """Return the lineage that an instance records when it follows a primary with the record `theirs`.
+
+    An upgraded primary reports the old version's lineage for some seconds. A read replica that recorded that one would
+    seem foreign if it started slowly, so it has none from its link until it streams.
+    """
+    is_linked = way is RejoinMethod.LINK or (way is RejoinMethod.STREAM and not mine.lineage)
+    return "" if member.is_reader and is_linked else theirs.lineage
 
 
 class NonVotingInstances:

@@ -14,6 +14,7 @@ from ha.base.process import back_off_s
 from ha.base.settings import Settings
 from ha.failover.acknowledged_wal import other_copy
 from ha.failover.actions import Actions
+from ha.failover.non_voting import lineage_when_following
 from ha.postgres.cloning.clone import (
     Abandoned,
 )
@@ -154,9 +155,8 @@ class Rejoin:
             return False
         log.info("decision follow %s, primary of epoch %s: %s", member.name, primary.leads, way.name)
         self._settings.failpoints.hold("hold-before-follow", self._actions.beat)
-        self._voter.persist(
-            replace(bound.record, lineage=primary.memory.lineage, unlocked=primary.memory.unlocked)
-        )
+        lineage = lineage_when_following(self._settings.self_member, bound.record, primary.memory, way)
+        self._voter.persist(replace(bound.record, lineage=lineage, unlocked=primary.memory.unlocked))
         if way is RejoinMethod.STREAM:
             self._actions.sampler.remark = ""
             self._actions.upstream.connect(member, primary.leads)

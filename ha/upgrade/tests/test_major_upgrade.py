@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from ha.base.settings import Member
 from ha.decider.tests.test_standby import ALONE, LEADER
-from ha.failover.non_voting import why_foreign
+from ha.failover.non_voting import lineage_when_following, why_foreign
 from ha.failover.rejoin import choose_rejoin_method
 from ha.failover.start_decision import Resume, StartStandby, decide_start
 from ha.postgres.cloning.clone import Abandoned
@@ -98,3 +99,16 @@ def test_a_read_replica_keeps_its_data_through_an_upgrade(settings):
     assert (
         why_foreign(reader, replace(linked, streaming=False), primary) == "its data is from another lineage"
     )
+
+
+def test_a_read_replica_that_links_more_slowly_than_the_new_lineage_begins_keeps_its_data(settings):
+    reader, record = Member("postgres-reader-0"), replace(UPGRADED.memory, leading=Epoch(-1), lineage="old")
+    primary = replace(UPGRADED, memory=replace(UPGRADED.memory, lineage="new"))
+    replica = replace(ALONE, memory=replace(BOUND, lineage="old"), major=17, system_id="170")
+    assert why_foreign(reader, replica, primary) is None
+    mine = record
+    for way in RejoinMethod.LINK, RejoinMethod.STREAM:
+        mine = replace(mine, lineage=lineage_when_following(reader, mine, record, way))
+        assert why_foreign(reader, replace(replica, memory=mine, major=18, system_id="180"), primary) is None
+        assert lineage_when_following(settings.member_at(1), mine, record, way) == "old"
+    assert lineage_when_following(reader, mine, record, RejoinMethod.CLONE) == "old"
