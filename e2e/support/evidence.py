@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+from cluster.operations.installation import PART_OF
 from e2e.support.kubectl import Kubectl
 
 __all__ = ["folder_of", "save_diagnostics"]
@@ -26,12 +27,12 @@ def save_diagnostics(kubectl: Kubectl, members: Sequence[str], folder: Path) -> 
     for instance in members:
         status = ("exec", instance, "--container=postgres", "--", "ha", "status")
         _write(folder / f"ha-status-{instance}.txt", partial(kubectl, *status))
-    for pod in _names(kubectl):
-        logs = ("logs", pod, "--all-containers", "--timestamps")
-        _write(folder / f"{pod}.log", partial(kubectl, *logs))
+    for namespace, pod in _pods(kubectl):
+        logs = ("logs", f"--namespace={namespace}", pod, "--all-containers", "--timestamps")
+        _write(folder / f"{namespace}.{pod}.log", partial(kubectl, *logs))
         # Most containers have no previous run, and PostgreSQL's log may contain invalid UTF-8.
         with suppress(subprocess.CalledProcessError, UnicodeDecodeError):
-            (folder / f"{pod}.previous.log").write_text(kubectl(*logs, "--previous"))
+            (folder / f"{namespace}.{pod}.previous.log").write_text(kubectl(*logs, "--previous"))
     return folder
 
 
@@ -40,9 +41,12 @@ def folder_of(test: str) -> str:
     return re.sub(r"[^\w.-]+", "_", test.rsplit("/", 1)[-1])
 
 
-def _names(kubectl: Kubectl) -> list[str]:
+def _pods(kubectl: Kubectl) -> list[tuple[str, ...]]:
+    """Return the namespace and name of each pod in the platform's namespace, and in the tests' other installations."""
+    get = "get", "pods", "--no-headers", "--output=custom-columns=A:.metadata.namespace,B:.metadata.name"
     try:
-        return [name.removeprefix("pod/") for name in kubectl("get", "pods", "--output=name").split()]
+        listed = kubectl(*get) + kubectl(*get, "--all-namespaces", f"--selector={PART_OF}")
+        return sorted({tuple(line.split()) for line in listed.splitlines()})
     except (subprocess.CalledProcessError, subprocess.TimeoutExpired):
         return []
 
