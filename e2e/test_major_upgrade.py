@@ -296,3 +296,5 @@ def test_five_instances_and_a_read_replica_are_linked(platform):
     files = table_files(platform)
     platform.wait_for_backup()
     assert table_files(platform) == files, "the new lineage made the read replica clone itself"
+    assert platform.ha("switchover").returncode == 0
+    assert table_files(platform) == files, "the next primary made the read replica clone itself"

@@ -147,11 +147,15 @@ def keep_out_of_new_cluster(now: Snapshot) -> Action | None:
 
 
 def discard_foreign_data(now: Snapshot) -> Action | None:
-    """Discard the data of a non-voting instance if it is from another cluster. Otherwise copy the primary's lineage."""
+    """Discard the data of a non-voting instance if it is from another cluster. Otherwise copy the primary's lineage.
+
+    A voting standby copies it too. As the next primary it would report an older one, and so disown the read replicas.
+    """
     primary, me = primary_of(now.known), now.me
-    if primary is None or now.quorum.ordinal < min(largest(now.me.memory), MIN_CLUSTER_SIZE):
+    if primary is None:
         return None
-    if why := why_foreign(now.settings.self_member, me, primary):
+    may_be_foreign = now.quorum.ordinal >= min(largest(me.memory), MIN_CLUSTER_SIZE)
+    if may_be_foreign and (why := why_foreign(now.settings.self_member, me, primary)):
         return Disown(why)
     lineage = primary.memory.lineage if isinstance(primary.memory, Record) else ""
     if now.record and now.followed and me.streaming and lineage not in ("", now.record.lineage):

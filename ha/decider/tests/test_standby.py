@@ -251,6 +251,14 @@ def test_a_damaged_standby_that_commits_need_is_not_cloned_while_it_reconnects(w
     assert ticks(world, 1, replace(DAMAGED, streaming=False), LEADER) == []
 
 
+@pytest.mark.parametrize(("streaming", "lineage"), [(True, "new"), (False, "old")])
+def test_a_voting_standby_records_a_new_lineage_only_while_it_streams(world, streaming, lineage):
+    world.remember(replace(BOUND, sizes=((3, FIVE),), lineage="old"))
+    leader = replace(LEADER, memory=replace(LEADER.memory, lineage="new"))
+    assert ticks(world, 0.2, replace(ME, streaming=streaming), leader) == []
+    assert world.instance.voter.record.lineage == lineage
+
+
 def test_a_standby_that_is_slow_to_answer_is_not_cloned(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
