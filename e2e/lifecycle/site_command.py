@@ -59,6 +59,9 @@ def _run_kubectl(
             done = Done(
                 0, json.dumps({"items": [{"metadata": metadata, "data": sites[context].config_map}]}), ""
             )
+        case ["get", "pods"] if "--output=json" in line:
+            pooler = {"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+            done = Done(0, json.dumps({"items": [pooler]}), "")
         case ["get", "pods"]:
             done = Done(0, "\n".join(f"pod/{pod.name}" for pod in sites[context].running), "")
         case ["exec", name, *_]:
