@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cluster.operations.diagnosis import Problem
+from cluster.operations.inventory import is_ready
 
 __all__ = ["held_rollouts"]
 
@@ -21,9 +22,7 @@ def held_rollouts(objects: Sequence[Object], kubectl: str) -> list[Problem]:
         if one["kind"] != "StatefulSet" or not (pod := _next_to_replace(one, objects)):
             continue
         name, annotations = pod["metadata"]["name"], pod["metadata"].get("annotations", {})
-        conditions = pod["status"].get("conditions", ())
-        is_ready = any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
-        if is_ready and (held := [key for key in ANNOTATIONS if annotations.get(key)]):
+        if is_ready(pod) and (held := [key for key in ANNOTATIONS if annotations.get(key)]):
             what = f"the rollout waits at {name}: {', '.join(f'{key}={annotations[key]}' for key in held)}"
             remedy = "if this lasts although all instances are up, its agent cannot clear that"
             command = f"{kubectl} annotate pod {name} {' '.join(f'{key}-' for key in held)}"
@@ -32,7 +31,7 @@ def held_rollouts(objects: Sequence[Object], kubectl: str) -> list[Problem]:
 
 
 def _next_to_replace(stateful_set: Object, objects: Sequence[Object]) -> Object | None:
-    """Return the outdated pod with the highest ordinal, unless it is terminating."""
+    """Return the outdated pod with the highest ordinal."""
     wanted = stateful_set.get("status", {}).get("updateRevision")
     outdated = [
         pod
@@ -41,5 +40,4 @@ def _next_to_replace(stateful_set: Object, objects: Sequence[Object]) -> Object 
         and pod["metadata"]["name"].rpartition("-")[0] == stateful_set["metadata"]["name"]
         and wanted not in (None, pod["metadata"]["labels"].get("controller-revision-hash"))
     ]
-    pod = max(outdated, key=lambda pod: str(pod["metadata"]["name"]), default=None)
-    return None if pod is None or "deletionTimestamp" in pod["metadata"] else pod
+    return max(outdated, key=lambda pod: str(pod["metadata"]["name"]), default=None)
