@@ -30,6 +30,8 @@ SOURCE_PASSWORD = "of: the superuser"
 COPY_STEPS = ("published", "slot created", "subscribed", "compared")
 UNCOMMITTED_STEP, COMMITTED_STEP = "source closed", "target opened"
 """A step on each side of the switch's commit point. ha/move/tests/test_move_with_servers.py kills after every one."""
+MIN_SWITCHES = 5
+"""The bound on the clients' wait is on a median, which a single switch cannot show."""
 CAN_LOG_IN = "SELECT rolcanlogin FROM pg_roles WHERE rolname = 'shop'"
 IS_READY = "{.items[0].status.containerStatuses[0].ready}"
 LEFTOVERS = """
@@ -147,7 +149,8 @@ def test_the_move_follows_a_failover_of_the_source(migration: Migration) -> None
 def test_clients_wait_under_a_second(
     migration: Migration, measured: Measured, pytestconfig: pytest.Config
 ) -> None:
-    waits = sorted(round(switch(migration), 2) for _ in range(pytestconfig.getoption("runs")))
+    switches = max(MIN_SWITCHES, pytestconfig.getoption("runs"))
+    waits = sorted(round(switch(migration), 2) for _ in range(switches))
     measured("longest_waits_s", waits)
     assert statistics.median(waits) < 1
 
