@@ -88,6 +88,14 @@ def test_a_switch_is_refused_until_the_passwords_are_copied(sites):
     assert sites.roles()[0] is sites.east
 
 
+@pytest.fixture(scope="module")
+def same_passwords(sites):
+    """Copy the passwords, because a resumed `make prove` leaves out the test above."""
+    sites.await_copy()
+    assert sites.run("copy-passwords", "--to=west").returncode == 0
+
+
+@pytest.mark.usefixtures("same_passwords")
 def test_switches_there_and_back_lose_nothing_and_copy_nothing(sites, measured, pytestconfig):
     sites.roles()[0].on_primary("DROP TABLE IF EXISTS small", GROW.format("small", 100))
     before = sites.east.identities(), sites.west.identities()
@@ -101,6 +109,7 @@ def test_switches_there_and_back_lose_nothing_and_copy_nothing(sites, measured, 
     assert max(downtimes) < SWITCH_S
 
 
+@pytest.mark.usefixtures("same_passwords")
 def test_a_takeover_keeps_all_up_to_the_printed_time_and_the_rest_is_recoverable(sites, measured):
     lost, standby = sites.roles()
     lineage, offset = lost.wait_for_backup(), time.time() - time.monotonic()
@@ -155,6 +164,7 @@ def assert_follows(sites):
     assert standby.on_primary(f"TABLE {EARLIER}", f"TABLE {name}") == ["here"] * 2
 
 
+@pytest.mark.usefixtures("same_passwords")
 def test_the_standby_follows_through_failovers_without_a_copy(sites):
     active, standby = sites.roles()
     before = standby.identities()
@@ -165,6 +175,7 @@ def test_the_standby_follows_through_failovers_without_a_copy(sites):
     assert standby.identities() == before
 
 
+@pytest.mark.usefixtures("same_passwords")
 def test_the_standby_recovers_from_a_gap_in_the_archive(sites):
     active, standby = sites.roles()
     before = standby.identities()
@@ -209,7 +220,7 @@ def at_each_step(sites, call):
 
 
 @pytest.fixture(scope="module")
-def slow_steps(sites):
+def slow_steps(sites, same_passwords):
     """Pause after each step, so that a kill lands before the next. The rollout must not change the active site.
 
     The pauses stay, and would count against the time limits of other tests. So the tests with this fixture come last.
