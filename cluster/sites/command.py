@@ -192,7 +192,7 @@ class Switch:
                 return None
             if roles := passwords.differing(self.source, self.target, shell):
                 raise StepFailed(
-                    _other_passwords(roles, self.target), "then run this again", has_explained=True
+                    _other_passwords(roles, self.target), "copy them, then run this again", has_explained=True
                 )
             # The order comes first, because a standby site that polls at its idle rate is too far behind.
             refusal = self._hurry(shell)
