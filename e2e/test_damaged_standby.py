@@ -1,5 +1,7 @@
 """An instance whose database files are destroyed is cloned again, and is not primary until then."""
 
+from datetime import UTC, datetime
+
 import pytest
 
 from chaos.deadlines import DEADLINES
@@ -27,7 +29,7 @@ def destroy(target: KindTarget, kubectl: Kubectl, pattern: str) -> str:
 
 @pytest.mark.parametrize("pattern", ["*", "4"], ids=["all databases", "one database"])
 def test_a_running_standby_is_cloned(target: KindTarget, kubectl: Kubectl, pattern: str) -> None:
-    before = primary(target)
+    before, since = primary(target), f"--since-time={datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
     standby = destroy(target, kubectl, pattern)
     eventually(
         lambda: kubectl("exec", standby, "--container=postgres", "--", "ls", f"{BASE}/4/PG_VERSION"),
@@ -35,7 +37,7 @@ def test_a_running_standby_is_cloned(target: KindTarget, kubectl: Kubectl, patte
         within=DEADLINES.cut_off,
     )
     wait_healthy(target)
-    assert CLONED in kubectl("logs", standby, "--container=postgres")
+    assert CLONED in kubectl("logs", standby, "--container=postgres", since)
     assert (primary(target).name, primary(target).timeline) == (before.name, before.timeline)
 
 
