@@ -211,10 +211,10 @@ def prometheus(
         )
         kubectl("exec", NAME, "--", "sh", "-c", start)
         found = Prometheus(kubectl)
-        # Wait for the first scrape of each target, because any test of this module may run first.
+        # Wait for a successful scrape of each target, because any test of this module may run first.
         eventually(
             lambda: {one["health"] for one in found.api("targets")["activeTargets"]},
-            lambda states: bool(states) and "unknown" not in states,
+            lambda states: states == {"up"},
             within=SOON_S,
         )
         yield found
@@ -244,12 +244,8 @@ def test_alert_rules_use_only_existing_metrics(prometheus: Prometheus) -> None:
     loaded = [rule for group in prometheus.api("rules")["groups"] for rule in group["rules"]]
     assert len(loaded) == sum(len(group["rules"]) for group in RULES["groups"])
     named = {name for rule in loaded for name in re.findall(r"kube_flask_\w+", rule["query"])}
-    # The metadata also lists metrics that currently have no samples. It lacks a pod's until a scrape has succeeded.
-    eventually(
-        lambda: named - {one["metric"] for one in prometheus.api("targets/metadata")},
-        lambda missing: not missing,
-        within=SOON_S,
-    )
+    # The metadata also lists metrics that currently have no samples.
+    assert named <= {one["metric"] for one in prometheus.api("targets/metadata")}
 
 
 @pytest.mark.parametrize("title", PANELS)
