@@ -27,7 +27,7 @@ from cluster.images import builder
 from cluster.settings import PRESETS, Settings, cache_dir, for_preset
 from cluster.shell import StepFailed
 from e2e.support.evidence import folder_of, save_diagnostics
-from e2e.support.kubectl import Kubectl
+from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import crashes, wait_healthy
 from e2e.support.results import Recorder, ResultsError, kept
 from e2e.support.single_node import as_documented
@@ -164,10 +164,10 @@ def target(pytestconfig: pytest.Config, settings: Settings, _cluster: None) -> I
 @contextmanager
 def checked_afterwards(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
     """After the block, wait until the platform is healthy, and assert that no pgpool process has crashed."""
-    began = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    since = since_now()
     yield
     wait_healthy(target)
-    assert crashes(kubectl, began) == [], "a pgpool child process crashed, which closes its client's session"
+    assert crashes(kubectl, since) == [], "a pgpool child process crashed, which closes its client's session"
 
 
 @pytest.fixture(scope="module")

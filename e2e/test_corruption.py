@@ -1,7 +1,6 @@
 """Corrupt pages are repaired without an operator if an intact copy exists. Otherwise nothing is changed."""
 
 import json
-import time
 from collections.abc import Iterator
 from functools import partial
 
@@ -10,7 +9,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.faults.pages import DATABASE, DROP, PREPARE, READ, ROWS, overwrite
 from chaos.targets.kind import KindTarget
-from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.kubectl import Kubectl, Refused, since_now
 from e2e.support.platform import primary, psql, status, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
 from e2e.test_restore_table import output_of
@@ -77,7 +76,7 @@ def test_a_lost_volume_is_cloned_from_the_backup_if_both_other_instances_are_dam
         pytest.skip("backups are disabled on this cluster; `make up` creates one with backups")
     old, members = primary(target), target.facts().members
     damaged, lost = sorted(set(members) - {old.name})
-    since = time.strftime("--since-time=%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    since = since_now()
 
     def wait_for_log(name: str, text: str) -> None:
         logs = partial(kubectl, "logs", name, "--container=postgres", since)

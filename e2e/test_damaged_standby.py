@@ -1,12 +1,10 @@
 """An instance whose database files are destroyed is cloned again, and is not primary until then."""
 
-from datetime import UTC, datetime
-
 import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from e2e.support.kubectl import Kubectl
+from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
 
@@ -29,7 +27,7 @@ def destroy(target: KindTarget, kubectl: Kubectl, pattern: str) -> str:
 
 @pytest.mark.parametrize("pattern", ["*", "4"], ids=["all databases", "one database"])
 def test_a_running_standby_is_cloned(target: KindTarget, kubectl: Kubectl, pattern: str) -> None:
-    before, since = primary(target), f"--since-time={datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    before, since = primary(target), since_now()
     standby = destroy(target, kubectl, pattern)
     eventually(
         lambda: kubectl("exec", standby, "--container=postgres", "--", "ls", f"{BASE}/4/PG_VERSION"),

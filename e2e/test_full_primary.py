@@ -10,7 +10,7 @@ import pytest
 
 from chaos.clients.postgres import Endpoint, open_connection
 from chaos.targets.kind import KindTarget
-from e2e.support.kubectl import Kubectl
+from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import CONNECT_S, log_in, pgbouncer_endpoints, primary, psql
 from e2e.support.waiting import eventually
 
@@ -41,7 +41,7 @@ def test_password_lookups_take_no_reserved_slot_and_cause_no_failover(
 ) -> None:
     before, poolers = primary(target), list(pgbouncer_endpoints(target).values())
     instance = target.access.clients.addresses.direct[before.name]
-    since = time.strftime("--since-time=%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    since = since_now()
 
     def try_login(pooler: Endpoint) -> bool:
         with suppress(psycopg2.OperationalError):

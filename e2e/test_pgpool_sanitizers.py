@@ -7,7 +7,6 @@ A pooler is a pod that runs pgpool and PgBouncer.
 """
 
 import json
-import time
 from collections.abc import Iterator
 from functools import partial
 
@@ -20,7 +19,7 @@ from cluster.kind import load_images
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.pgpool_sandbox.reports import reports
-from e2e.support.kubectl import Kubectl
+from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import wait_healthy
 from e2e.support.sanitizer_image import sanitizer_image
 from e2e.support.waiting import eventually
@@ -83,6 +82,6 @@ def _sanitized_poolers(
 @pytest.fixture(autouse=True)
 def _no_sanitizer_report(_sanitized_poolers: None, kubectl: Kubectl) -> Iterator[None]:
     """Fail the test during which a report appears."""
-    start = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    since = since_now()
     yield
-    assert _pooler_reports(kubectl, f"--since-time={start}") == []
+    assert _pooler_reports(kubectl, since) == []

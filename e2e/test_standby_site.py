@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 import pytest
 
 from chaos.deadlines import DEADLINES
+from e2e.support.kubectl import since_now
 from e2e.support.sites import EARLIER, INSTANCES, SiteWriters, two_sites
 from e2e.support.upgraded_deployment import DATABASE
 from e2e.support.waiting import eventually
@@ -195,7 +196,7 @@ def test_the_standby_recovers_from_a_gap_in_the_archive(sites):
 def at_each_step(sites, call):
     """Call a function with each step that an instance logs from now on, and with its site and pod."""
     is_over, readers = threading.Event(), []
-    since = f"--since-time={datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    since = since_now()
 
     def read(site, pod):
         while not is_over.wait(0.5):

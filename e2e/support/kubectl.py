@@ -8,6 +8,7 @@ import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from typing import Any
 
 from pytest_kind import KindCluster
@@ -16,7 +17,7 @@ from chaos.deadlines import DEADLINES
 from cluster import kubectl
 from cluster.settings import Settings
 
-__all__ = ["NOT_JOB_PODS", "Kubectl", "Refused", "changed"]
+__all__ = ["NOT_JOB_PODS", "Kubectl", "Refused", "changed", "since_now"]
 
 NOT_JOB_PODS = "--selector=!batch.kubernetes.io/job-name"
 """Excludes the pods of Jobs, because a CronJob can start one during any test."""
@@ -27,6 +28,11 @@ CHANGED = re.compile(r"^diff .*\.([A-Z]\w+)\.[\w-]*\.(\S+?)(?:-[0-9a-f]{10})?$",
 def changed(diff: str) -> set[str]:
     """Return the objects that `kubectl diff` shows, such as `Job/create-secret`."""
     return {f"{kind}/{name}" for kind, name in CHANGED.findall(diff)}
+
+
+def since_now() -> str:
+    """Return the option of `kubectl logs` that leaves out everything before the current second."""
+    return f"--since-time={datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 class Refused(subprocess.CalledProcessError):

@@ -49,9 +49,9 @@ def wait_healthy(target: KindTarget) -> None:
 
 
 def crashes(kubectl: Kubectl, since: str) -> list[str]:
-    """Return pgpool's log lines about crashed child processes after `since` (RFC 3339). Raises Refused."""
+    """Return pgpool's log lines about crashed child processes after a time from `since_now`. Raises Refused."""
     pods = (f"--selector={COMPONENT}=pgpool", "--container=pgpool", "--prefix", "--tail=-1")
-    return [line for line in kubectl("logs", *pods, f"--since-time={since}").splitlines() if CRASH in line]
+    return [line for line in kubectl("logs", *pods, since).splitlines() if CRASH in line]
 
 
 def primaries(target: KindTarget) -> list[Server]:
