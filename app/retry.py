@@ -67,34 +67,46 @@ def run(work: Callable[[Session], Result], *, writes: bool = False) -> Result:
 
     Raises SQLAlchemyError at the deadline, or at once if too many requests are already waiting.
     """
+    with _slot():
+        return _retry(work, writes=writes)
+
+
+@contextmanager
+def _slot() -> Iterator[None]:
+    """Wait for this request's turn, and hold a slot of the queue. Raises TimeoutError."""
     queue: Queue = current_app.extensions["queue"]
-    began = time.monotonic()
+    g.queued_at, g.service_s = time.monotonic(), None
     if not queue.enter(max(g.until, time.monotonic() + db.POOL_TIMEOUT_S)):
         raise TimeoutError("Too many requests wait for the database, or for too long.")
-    took_s = None
     try:
-        for tries in itertools.count():
-            tried = time.monotonic()
-            try:
-                result = _try(work, writes=writes)
-            except SQLAlchemyError as error:
-                pause = pause_s(tries)
-                if not is_transient(error) or time.monotonic() + pause > g.until:
-                    raise
-                if isinstance(error, DBAPIError) and time.monotonic() - tried < ATTEMPT_S:
-                    # Only a quick failure indicates an outage. After a timeout, the database may just be slow.
-                    queue.record_outage()
-                metrics.count("retries", db.code(getattr(error, "orig", None)) or type(error).__name__)
-            else:
-                took_s = time.monotonic() - tried
-                if g.now is not None:
-                    queue.answered_in(g.now.epoch)
-                if tries:
-                    metrics.waited(time.monotonic() - began)
-                return result
-            time.sleep(pause)
+        yield
     finally:
-        queue.leave(took_s)
+        queue.leave(g.service_s)
+
+
+def _retry(work: Callable[[Session], Result], *, writes: bool) -> Result:
+    """Run `work` until it succeeds or the deadline passes. The caller holds a slot."""
+    queue: Queue = current_app.extensions["queue"]
+    for tries in itertools.count():
+        tried = time.monotonic()
+        try:
+            result = _try(work, writes=writes)
+        except SQLAlchemyError as error:
+            pause = pause_s(tries)
+            if not is_transient(error) or time.monotonic() + pause > g.until:
+                raise
+            if isinstance(error, DBAPIError) and time.monotonic() - tried < ATTEMPT_S:
+                # Only a quick failure indicates an outage. After a timeout, the database may just be slow.
+                queue.record_outage()
+            metrics.count("retries", db.code(getattr(error, "orig", None)) or type(error).__name__)
+        else:
+            g.service_s = time.monotonic() - tried
+            if g.now is not None:
+                queue.answered_in(g.now.epoch)
+            if tries:
+                metrics.waited(time.monotonic() - g.queued_at)
+            return result
+        time.sleep(pause)
     raise AssertionError
 
 
@@ -147,10 +159,12 @@ def once(key: str, operation: Any, work: Callable[[Session], Any]) -> Any:
         return result
 
     while True:
-        try:
-            return run(write, writes=True)
-        except _Known:
-            known = run(partial(_known, key=key), writes=True)
+        # Both steps use one slot. After a failover, a second wait in the queue could outlast the request's deadline.
+        with _slot():
+            try:
+                return _retry(write, writes=True)
+            except _Known:
+                known = _retry(partial(_known, key=key), writes=True)
         if known is not None:
             stored_digest, answer = known
             if stored_digest != digest:

@@ -225,6 +225,18 @@ def waits(queue: Queue) -> bool:
     return time.monotonic() >= began + 0.05
 
 
+def test_a_repeated_write_gets_its_result_without_queueing_again(client: FlaskClient) -> None:
+    class BusyQueue(Queue):
+        def leave(self, took_s: float | None = None) -> None:
+            super().leave(took_s)
+            assert self.enter(0), "another request takes the only slot"
+
+    first = client.post(URL, json=MILK, headers=KEY)
+    client.application.extensions["queue"] = BusyQueue(slots=1, capacity=1)
+    again = client.post(URL, json=MILK, headers=KEY)
+    assert (again.status_code, again.get_json()) == (201, first.get_json())
+
+
 def test_a_refused_request_gets_retry_after(client: FlaskClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(client.application.extensions, "queue", Queue(slots=1, capacity=0))
     answer = client.post(URL, json=MILK)
