@@ -35,7 +35,8 @@ class Deadlines:
     @contextmanager
     def closing(self, descriptor: int, at: float) -> Iterator[None]:
         """Shut down the socket at monotonic time `at`, unless the block has been left by then."""
-        number = next(self._numbers)
+        # Keep a duplicate: libpq closes its descriptor when the connection fails, and a new socket may get that number.
+        number, descriptor = next(self._numbers), os.dup(descriptor)
         with self._changed:
             self._open[number] = (at, descriptor)
             heapq.heappush(self._due, (at, number))
@@ -48,9 +49,9 @@ class Deadlines:
         try:
             yield
         finally:
-            # Remove it under the lock: after the block, another socket may reuse the descriptor.
             with self._changed:
                 del self._open[number]
+            os.close(descriptor)
 
     def _watch(self) -> None:
         with self._changed:
@@ -69,6 +70,6 @@ class Deadlines:
 
 
 def _shut(descriptor: int) -> None:
-    """Shut down the connection without closing the file descriptor, which its owner still holds."""
+    """Shut down the connection without closing the file descriptor, which `closing` still holds."""
     with suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as connection:
         connection.shutdown(socket.SHUT_RDWR)
