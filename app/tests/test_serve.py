@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -85,6 +85,7 @@ def test_a_server_serves_metrics_refuses_bad_bodies_and_shuts_down(tmp_path: Pat
         prometheus_is_told_what_all_workers_answered_on_a_port_of_its_own(server)
         a_huge_body_of_unknown_length_is_refused(server)
         half_a_form_is_refused(server)
+        clients_that_do_not_close_hold_up_no_probe(server)
         sigterm_is_unready_first_and_serves_until_it_stops(server)
 
 
@@ -119,6 +120,17 @@ def half_a_form_is_refused(server: Server) -> None:
         client.shutdown(socket.SHUT_WR)
         assert client.recv(65536).startswith(b"HTTP/1.1 400 ")
     assert "half" not in requests.get(server.url, timeout=60).text
+
+
+def clients_that_do_not_close_hold_up_no_probe(server: Server) -> None:
+    began = time.monotonic()
+    with ExitStack() as clients:
+        for _ in range(8):
+            address = "127.0.0.1", int(server.url.rpartition(":")[2])
+            client = clients.enter_context(socket.create_connection(address, timeout=60))
+            client.sendall(b"GET /healthz HTTP/1.0\r\n\r\n")
+            assert client.recv(65536).startswith(b"HTTP/1.0 200 ")
+    assert time.monotonic() - began < 2, "gunicorn waits this long for each client"
 
 
 def sigterm_is_unready_first_and_serves_until_it_stops(server: Server) -> None:
