@@ -11,14 +11,16 @@ import hashlib
 import itertools
 import json
 import random
+import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, TypeVar, cast
 
-from flask import Flask, current_app, g
+from flask import Flask, current_app, g, has_request_context, request
 from sqlalchemy import Connection, Engine, bindparam, delete, select, text, update
 from sqlalchemy.exc import DBAPIError, InterfaceError, OperationalError, SQLAlchemyError, TimeoutError
 from sqlalchemy.orm import Session
@@ -37,6 +39,8 @@ TRANSIENT = ("57P01", "57P02", "57P03", "53300", *db.STANDBY_ERRORS)
 """SQLSTATEs of a server that is shutting down, starting, out of connections, or no longer primary."""
 ATTEMPT_S = 3.0
 """Timeout of one attempt. After it, the connection is closed and the transaction is retried under the same key."""
+STALE_S = 1.0
+"""A request that has queued for this long runs only if its client is still connected."""
 INSERT_OUTCOME = text(
     "INSERT INTO outcomes (key, asked, answer, tries, at) VALUES (:key, :asked, :answer, 1, :at) ON CONFLICT DO NOTHING"
 ).bindparams(bindparam("at", type_=Outcome.at.type))
@@ -47,6 +51,16 @@ REFUSED = "authenti"
 
 class Reused(ValueError):
     """The idempotency key has already been used for a different request."""
+
+
+@dataclass
+class _Turn:
+    """A request's time in the queue and in its slot."""
+
+    queued_at: float = field(default_factory=time.monotonic)
+    service_s: float | None = None
+    """How long the last transaction took, if it succeeded."""
+    has_retried: bool = False
 
 
 def init_app(app: Flask, deadline_s: float, slots: int, capacity: int, retention: timedelta) -> None:
@@ -67,25 +81,38 @@ def run(work: Callable[[Session], Result], *, writes: bool = False) -> Result:
 
     Raises SQLAlchemyError at the deadline, or at once if too many requests are already waiting.
     """
-    with _slot():
-        return _retry(work, writes=writes)
+    with _slot() as turn:
+        return _retry(turn, work, writes=writes)
 
 
 @contextmanager
-def _slot() -> Iterator[None]:
+def _slot() -> Iterator[_Turn]:
     """Wait for this request's turn, and hold a slot of the queue. Raises TimeoutError."""
     queue: Queue = current_app.extensions["queue"]
-    g.queued_at, g.service_s = time.monotonic(), None
+    turn = _Turn()
     if not queue.enter(max(g.until, time.monotonic() + db.POOL_TIMEOUT_S)):
         raise TimeoutError("Too many requests wait for the database, or for too long.")
     try:
-        yield
+        # Otherwise clients that time out and retry fill the queue with work whose result reaches none of them.
+        if time.monotonic() - turn.queued_at > STALE_S and _has_client_left():
+            raise TimeoutError("The client disconnected while its request waited for the database.")
+        yield turn
+        if turn.has_retried:
+            metrics.waited(time.monotonic() - turn.queued_at)
     finally:
-        queue.leave(g.service_s)
+        queue.leave(turn.service_s)
 
 
-def _retry(work: Callable[[Session], Result], *, writes: bool) -> Result:
-    """Run `work` until it succeeds or the deadline passes. The caller holds a slot."""
+def _has_client_left() -> bool:
+    client: socket.socket | None = request.environ.get("gunicorn.socket") if has_request_context() else None
+    try:
+        return client is not None and not client.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+    except OSError as error:
+        return isinstance(error, ConnectionError)
+
+
+def _retry(turn: _Turn, work: Callable[[Session], Result], *, writes: bool) -> Result:
+    """Run `work` until it succeeds or the deadline passes."""
     queue: Queue = current_app.extensions["queue"]
     for tries in itertools.count():
         tried = time.monotonic()
@@ -98,13 +125,12 @@ def _retry(work: Callable[[Session], Result], *, writes: bool) -> Result:
             if isinstance(error, DBAPIError) and time.monotonic() - tried < ATTEMPT_S:
                 # Only a quick failure indicates an outage. After a timeout, the database may just be slow.
                 queue.record_outage()
+            turn.has_retried = True
             metrics.count("retries", db.code(getattr(error, "orig", None)) or type(error).__name__)
         else:
-            g.service_s = time.monotonic() - tried
+            turn.service_s = time.monotonic() - tried
             if g.now is not None:
                 queue.answered_in(g.now.epoch)
-            if tries:
-                metrics.waited(time.monotonic() - g.queued_at)
             return result
         time.sleep(pause)
     raise AssertionError
@@ -160,11 +186,11 @@ def once(key: str, operation: Any, work: Callable[[Session], Any]) -> Any:
 
     while True:
         # Both steps use one slot. After a failover, a second wait in the queue could outlast the request's deadline.
-        with _slot():
+        with _slot() as turn:
             try:
-                return _retry(write, writes=True)
+                return _retry(turn, write, writes=True)
             except _Known:
-                known = _retry(partial(_known, key=key), writes=True)
+                known = _retry(turn, partial(_known, key=key), writes=True)
         if known is not None:
             stored_digest, answer = known
             if stored_digest != digest:

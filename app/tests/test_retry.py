@@ -1,5 +1,6 @@
 """A repeated request is applied once, and a request waits while the database is down."""
 
+import os
 import re
 import socket
 import threading
@@ -154,6 +155,15 @@ def test_a_socket_is_closed_at_its_deadline_and_not_after_its_work() -> None:
             assert theirs.recv(1) == b""
 
 
+def test_a_deadline_spares_the_socket_that_has_reused_its_descriptor() -> None:
+    (database, server), (request, client) = socket.socketpair(), socket.socketpair()
+    with database, server, request, client, Deadlines().closing(database.fileno(), time.monotonic() + 0.05):
+        os.dup2(request.fileno(), database.fileno())
+        assert server.recv(1) == b""
+        time.sleep(0.1)
+        request.sendall(b"x")
+
+
 def test_requests_are_admitted_in_order_up_to_the_number_of_slots() -> None:
     queue, until = Queue(slots=1, capacity=10), time.monotonic() + 30
     order: list[int] = []
@@ -225,16 +235,31 @@ def waits(queue: Queue) -> bool:
     return time.monotonic() >= began + 0.05
 
 
-def test_a_repeated_write_gets_its_result_without_queueing_again(client: FlaskClient) -> None:
+def test_a_repeated_write_gets_its_result_without_queueing_again(
+    client: FlaskClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
     class BusyQueue(Queue):
         def leave(self, took_s: float | None = None) -> None:
             super().leave(took_s)
             assert self.enter(0), "another request takes the only slot"
 
     first = client.post(URL, json=MILK, headers=KEY)
-    client.application.extensions["queue"] = BusyQueue(slots=1, capacity=1)
+    monkeypatch.setitem(client.application.extensions, "queue", BusyQueue(slots=1, capacity=1))
     again = client.post(URL, json=MILK, headers=KEY)
     assert (again.status_code, again.get_json()) == (201, first.get_json())
+
+
+@pytest.mark.parametrize(("stale_s", "has_left", "rows"), [(0, True, 0), (0, False, 1), (60, True, 1)])
+def test_a_request_is_dropped_if_it_has_queued_long_and_its_client_has_left(
+    client: FlaskClient, monkeypatch: pytest.MonkeyPatch, stale_s: float, has_left: bool, rows: int
+) -> None:
+    monkeypatch.setattr(retry, "STALE_S", stale_s)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        if has_left:
+            theirs.close()
+        client.post(URL, json=MILK, environ_base={"gunicorn.socket": ours})
+    assert stored(client.application) == rows
 
 
 def test_a_refused_request_gets_retry_after(client: FlaskClient, monkeypatch: pytest.MonkeyPatch) -> None:
