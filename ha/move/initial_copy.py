@@ -47,6 +47,8 @@ EXTENSIONS = (
     "SELECT extname, nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = extnamespace ORDER BY e.oid"
 )
 FILLED_VIEWS = f"{RELATIONS} SELECT name FROM relations WHERE relkind = 'm' AND relispopulated"
+TO_ANALYZE = f"{RELATIONS} SELECT name FROM relations WHERE relkind IN ('r', 'p') AND NOT relispartition"
+"""The tables without their partitions, which ANALYZE processes with their parent."""
 SETVAL = """
 SELECT count(setval(name::regclass, value, is_called))
 FROM unnest(%s::text[], %s::bigint[], %s::boolean[]) AS sequences (name, value, is_called)
@@ -145,7 +147,9 @@ class InitialCopy:
             self._restore(archive, after_rows, path, f"--jobs={STREAMS}")
         self.report("collecting statistics")
         session = self.scope.connect(dsn, loader.password)
-        session.rows("ANALYZE")
+        # A bare ANALYZE would log a warning for each system catalog, because the loader does not own them.
+        if names := session.column(TO_ANALYZE):
+            session.rows(f"ANALYZE {', '.join(names)}")
         self.scope.close(session)
 
     def _dump_schema(self, archive: Path, snapshot: str) -> tuple[list[str], list[str]]:

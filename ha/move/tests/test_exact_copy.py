@@ -85,6 +85,14 @@ def test_a_materialized_view_gets_only_the_rows_that_its_owner_sees(move):
     assert "has not been populated" in refusal(lambda: move.target.sql("TABLE empty"))
 
 
+def test_the_copied_tables_and_partitions_have_statistics(move):
+    move.source.sql("""SET ROLE shop; CREATE TABLE "A, b" (id int PRIMARY KEY) PARTITION BY RANGE (id);
+        CREATE TABLE part PARTITION OF "A, b" DEFAULT; CREATE TABLE plain (id int PRIMARY KEY);
+        INSERT INTO part VALUES (1); INSERT INTO plain VALUES (1)""")
+    move.until_ready()
+    assert {("A, b",), ("part",), ("plain",)} <= set(move.target.sql("SELECT tablename FROM pg_stats"))
+
+
 def test_row_security_is_forced_only_by_a_switch_that_succeeds(move, monkeypatch):
     def fail():
         raise MoveError("late")
