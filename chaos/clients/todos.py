@@ -177,4 +177,9 @@ def send_request(send: Callable[[], requests.Response]) -> requests.Response | A
     except requests.RequestException as error:
         refused = isinstance(getattr(next(iter(error.args), None), "reason", None), NewConnectionError)
         outcome: Outcome = "fail" if refused else "unknown"
-        return Attempt(outcome, type(error).__name__)
+        return Attempt(outcome, f"{type(error).__name__} ({type(_first_cause(error)).__name__})")
+
+
+def _first_cause(error: BaseException) -> BaseException:
+    """Return the exception that began the chain, which tells a reset from a timeout or an orderly close."""
+    return _first_cause(error.__context__) if error.__context__ else error
