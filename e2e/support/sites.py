@@ -39,6 +39,11 @@ PORTS = {"pgpool": 5432, "pooled": 6432}
 EVERY_S = 0.25
 EARLIER = "earlier"
 """A table from before the first site had the setting `site`."""
+KILL = """for name; do for log in /var/log/containers/"$name"-*.log; do
+    id=${log##*-}; file=/run/containerd/io.containerd.runtime.v2.task/k8s.io/${id%.log}/init.pid
+    if [ -f "$file" ]; then kill -KILL "$(cat "$file")" || true; fi
+done; done"""
+"""Kills a node's containers, given as POD_NAMESPACE_CONTAINER. With a full CPU, kubectl and ctr would take seconds."""
 
 
 class Site(UpgradedDeployment):
@@ -100,21 +105,12 @@ class Site(UpgradedDeployment):
 
     def crash(self, pods: list[str]) -> None:
         """Send SIGKILL to those of these instances that run, and have all replaced without a restart back-off."""
-        kill = "ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGKILL"
-        commands = [
-            [
-                "docker",
-                "exec",
-                pod["spec"]["nodeName"],
-                *kill,
-                one["containerID"].removeprefix("containerd://"),
-            ]
-            for pod in json.loads(self.deployment("get", "pods", "--output=json"))["items"]
-            for one in pod["status"].get("containerStatuses", ())
-            if pod["metadata"]["name"] in pods and "running" in one["state"]
-        ]
-        for child in [subprocess.Popen(command) for command in commands]:
-            child.wait(DEADLINES.api_call)
+        containers = [f"{pod}_{self.deployment.namespace}_postgres" for pod in pods]
+        for child in [
+            subprocess.Popen(["docker", "exec", node, "sh", "-c", KILL, "kill", *containers])
+            for node in self.deployment.settings.workload_nodes
+        ]:
+            assert child.wait(DEADLINES.api_call) == 0
         self.deployment("delete", "pods", *pods, "--grace-period=0", "--force", "--ignore-not-found")
 
     def identities(self) -> list[str]:
