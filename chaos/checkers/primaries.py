@@ -46,14 +46,20 @@ def _first_from(seen: Sequence[Seen], moment: float) -> Seen | None:
     return seen[number] if number < len(seen) else None
 
 
+def _first_epochs(primaries: Sequence[Sample]) -> dict[tuple[str, int], int]:
+    """Return the first epoch that each instance reported on each of its timelines."""
+    return {(s.member, s.timeline): s.epoch for s in reversed(primaries) if s.epoch is not None}
+
+
 class Primaries:
     """The primaries of a history, in the order of time."""
 
     def __init__(self, history: HistoryIndex) -> None:
         self._history = history
         primaries = [s for s in history.samples if s.role == "primary" and s.member in history.run.members]
-        # Use epochs only if every sample has one. Timelines can always be compared.
-        self._epochs = all(s.epoch is not None for s in primaries)
+        self._first_epochs = _first_epochs(primaries)
+        # Use epochs only if every primary has reported one. Timelines can always be compared.
+        self._epochs = all((s.member, s.timeline) in self._first_epochs for s in primaries)
         self.all: list[Primary] = []
         for sample in primaries:
             if not self.all or self.term(sample) > self.all[-1].term:
@@ -72,8 +78,10 @@ class Primaries:
         return self.all[1:]
 
     def term(self, sample: Sample) -> Term:
-        """Return the term that a primary claims."""
-        return (sample.epoch or 0 if self._epochs else 0, sample.timeline)
+        """Return the term that a primary claims. After a restart, it reports no epoch until its agent has set one."""
+        first = self._first_epochs.get((sample.member, sample.timeline), 0)
+        epoch = first if sample.epoch is None else sample.epoch
+        return (epoch if self._epochs else 0, sample.timeline)
 
     def at(self, moment: float) -> Primary | None:
         """Return the primary of the highest term that had been seen by then."""

@@ -20,10 +20,15 @@ def samples(events: Events) -> list[Sample]:
 
 
 def term(events: Events, sample: Sample) -> tuple[int, int]:
-    for s in samples(events):
-        if s.role == "primary" and s.epoch is None:
-            return (0, sample.timeline)
-    return (sample.epoch or 0, sample.timeline)
+    claims = [s for s in samples(events) if s.role == "primary"]
+
+    def epoch(of: Sample) -> int | None:
+        same = [s for s in claims if (s.member, s.timeline) == (of.member, of.timeline)]
+        return next((s.epoch for s in (of, *same) if s.epoch is not None), None)
+
+    if any(s.epoch is None and epoch(s) is None for s in claims):
+        return (0, sample.timeline)
+    return (epoch(sample) or 0, sample.timeline)
 
 
 def primaries(events: Events, until: float) -> list[Reign]:

@@ -176,5 +176,6 @@ def test_a_gap_in_the_samples_without_a_freeze_is_not_frozen_time() -> None:
 def test_two_timelines_of_one_number_are_told_apart_by_their_epochs() -> None:
     # If a new primary is deposed before any standby follows it, its successor gets the same timeline number.
     two = [primary("a", 1, timeline=67, epoch=546), primary("b", 2, timeline=67, epoch=548)]
-    later = [primary("b", 20, timeline=67, epoch=548)]
+    later = [primary("a", 1.5, timeline=67, epoch=None), primary("b", 20, timeline=67, epoch=548)]
     assert deposed_answer(indexed(two, later, bounds={"deposed": 5})) == ([], {"deposed_s": 0})
+    assert deposed_answer(indexed(two, [primary("a", 20, timeline=67)], bounds={"deposed": 5}))[0]
