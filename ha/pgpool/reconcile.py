@@ -154,6 +154,8 @@ class Symptom:
     name: str
     after_s: float
     action: Action
+    max_pause_s: float = RESTART_PAUSE_MAX_S
+    """For a restart: the limit of the back-off since the previous one."""
 
 
 def symptoms(facts: PoolFacts) -> Iterator[Symptom]:
@@ -273,7 +275,8 @@ def _primary(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
         why = f"{name} is the primary, but is {wanted.status} in pgpool"
         # If pgpool has another primary, an attach would leave the sessions on that one open, so restart at once.
         after_s = PRIMARY_DOWN_S if believed is None else 0.0
-        yield Symptom(f"{name} down for long", after_s, Action("restart", why, rule=2))
+        # This back-off does not grow: no client can write meanwhile, and a new pgpool starts with the primary attached.
+        yield Symptom(f"{name} down for long", after_s, Action("restart", why, rule=2), RESTART_PAUSE_S)
         yield Symptom(f"{name} down", 0, _on("attach", wanted, why, 2))
     elif believed is not None and believed != wanted:
         why = f"pgpool sends writes to {believed.name}, but the primary is {name}"
@@ -346,10 +349,10 @@ class History:
         recent = tuple(at for at in self.restarts if now - at < RESTARTS_COUNT_S)
         return History(now, (*recent, now) if action.do == "restart" else recent)
 
-    def may_restart(self, now: float) -> bool:
+    def may_restart(self, now: float, max_pause_s: float = RESTART_PAUSE_MAX_S) -> bool:
         """Return whether the back-off after the recent restarts has expired."""
         recent = [at for at in self.restarts if now - at < RESTARTS_COUNT_S]
-        pause = back_off_s(len(recent), RESTART_PAUSE_S, RESTART_PAUSE_MAX_S)
+        pause = back_off_s(len(recent), RESTART_PAUSE_S, max_pause_s)
         return not recent or now - recent[-1] >= pause
 
 
@@ -388,7 +391,7 @@ def decide(
             continue
         if symptom.action.is_failover and now - history.acted_at < SETTLE_S:
             continue
-        if symptom.action.do == "restart" and not history.may_restart(now):
+        if symptom.action.do == "restart" and not history.may_restart(now, symptom.max_pause_s):
             continue
         return symptom.action
     return Action("nothing", _why_nothing(facts, since))

@@ -249,6 +249,15 @@ def test_no_restart_during_the_back_off() -> None:
     assert after(10, facts, restarted).do == "restart"
 
 
+@pytest.mark.parametrize(
+    ("seen", "silent_s", "done"),
+    [("d s s", 0, "restart"), ("d p s", 0, "restart"), ("s s d", 0, "attach"), ("p s s", 99, "nothing")],
+)
+def test_only_a_detached_primary_shortens_a_long_back_off(seen: str, silent_s: float, done: str) -> None:
+    history = History(restarts=(850, 900, 950, 1000))
+    assert after(10, PoolFacts(view(seen), nodes("P1 S1 S1"), silent_s), history).do == done
+
+
 def test_restarts_that_do_not_help_get_rarer() -> None:
     history, restarts = History(), []
     for now in range(299):
