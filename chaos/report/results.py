@@ -299,11 +299,11 @@ def met(target: Objective, measured: Distribution) -> str:
 
 
 def _order(figure: str) -> tuple[int, int, str]:
-    """Return a sort key that puts downtime first, and the steps of a failover in chronological order."""
+    """Return a sort key that puts downtime first, and the steps of a failover in order, before other `until.*`."""
     kind, _, step = figure.partition(".")
     return (
         GAPS.index(kind) if kind in GAPS else len(GAPS),
-        STEPS.index(step) if kind == "until" else 0,
+        (*STEPS, step).index(step) if kind == "until" else 0,
         figure,
     )
 

@@ -132,3 +132,8 @@ def test_series_reports_the_worst_machine_conditions_of_its_runs() -> None:
     late = {**result().figures, "lateness_p99": 0.03, "pace": 0.2}
     [found] = measured(result(), result(number=2, figures=late))
     assert (found.worst("lateness_p99"), found.worst("steal_max"), found.worst("pace")) == (0.03, 0.01, 0.2)
+
+
+def test_a_time_that_is_no_step_of_a_failover_follows_the_steps() -> None:
+    [found] = measured(result(figures={"until.removed": 1, "until.led": 3, "until.won": 2}))
+    assert list(found.figures) == ["until.won", "until.led", "until.removed"]
