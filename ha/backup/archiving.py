@@ -25,6 +25,7 @@ from ha.backup.lineage_choice import LineageChoice
 from ha.backup.parallel_push import WINDOW, in_order, unbroken_end
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.base.atomic_file import put
+from ha.base.logs import FailureLog
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
 from ha.postgres.limits.disk_space import DiskSpace, disk_space_of
@@ -156,7 +157,7 @@ class Archiving:
         """The oldest segment in pg_wal when the agent started. It may be unarchived."""
         self._keeping = threading.Lock()
         self._calm_at, self._restart = 0.0, False
-        self.error = ""
+        self.error, self._failure_log = "", FailureLog(log)
         self._failures, self._not_before, self._succeeded_at = 0, 0.0, time.monotonic()
         self._beaten, self._beaten_in = float("-inf"), 0
 
@@ -223,6 +224,7 @@ class Archiving:
         try:
             self.run_once()
             self._failures, self.error = 0, ""
+            self._failure_log.reset()
             self._succeeded_at = time.monotonic()
         except (CommandFailed, psycopg2.Error, SettingsError, OSError, ValueError) as error:
             # A timeout is reported only if it persists: PostgreSQL may be briefly slow, or shutting down.
@@ -233,8 +235,7 @@ class Archiving:
         self._failures, self._is_flowing = self._failures + 1, False
         pause = back_off_s(self._failures, AGAIN_S, MAX_PAUSE_S)
         self._not_before = time.monotonic() + pause
-        if why != self.error:
-            log.warning("WAL archiving failed, retrying in %.0f s: %s", pause, why)
+        self._failure_log.report(f"WAL archiving failed, retrying in {pause:.0f} s", why)
         self.error = why
         if NO_STANZA.search(why):
             # The repository has been emptied. Begin as a new primary does, which creates the stanza and a full backup.

@@ -22,6 +22,7 @@ from ha.backup.lineage import began
 from ha.backup.pgbackrest import SESSION, failed, save_passphrase, stored_segments
 from ha.backup.schedule import due, rescheduled
 from ha.backup.succession import installation_of, left_behind
+from ha.base.logs import failure_level
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
 from ha.databases.platform_tables import RESTORE_TESTS
@@ -289,6 +290,6 @@ class Backups:
         self._failures += 1
         pause = back_off_s(self._failures, AGAIN_S, MAX_PAUSE_S)
         self._not_before = time.monotonic() + pause
-        log.warning("the backup failed, retrying in %.0f s: %s", pause, why)
+        log.log(failure_level(self._failures), "the backup failed, retrying in %.0f s: %s", pause, why)
         self._error = why
         self._outcome = why if self._asked else self._outcome

@@ -8,15 +8,18 @@ from __future__ import annotations
 import logging
 import math
 import os
+import re
 import time
 from typing import TextIO
 
-__all__ = ["Crashes", "FailureLog", "choose_log_level", "failure_level", "log_to", "one_line"]
+__all__ = ["LASTING_S", "Crashes", "FailureLog", "choose_log_level", "failure_level", "log_to", "one_line"]
 
 LEVEL = "HA_LOG_LEVEL"
 FAILURES_IN_A_ROW = 5
 """A PostgreSQL that does not start is recloned after four failures, so only the fifth needs an operator."""
-REPEAT_S, LASTING_S = 60.0, 120.0
+REPEAT_S = 60.0
+LASTING_S, LASTING_FAILURES = 120.0, 3
+"""A failure lasts once it has reached both. A rare task can fail twice by meeting two failovers."""
 SERIES_S = 600.0
 """Crashes that are at most this far apart count as in a row."""
 CANNOT_CONNECT_NOW = "the database system is "
@@ -48,7 +51,7 @@ def choose_log_level() -> None:
 
 def one_line(text: object) -> str:
     """Return the text without line breaks, of which libpq's errors have several."""
-    return " ".join(str(text).split())
+    return " ".join(filter(None, map(str.strip, str(text).splitlines())))
 
 
 def failure_level(in_a_row: int) -> int:
@@ -69,27 +72,29 @@ class Crashes:
 
 
 class FailureLog:
-    """Logs the failures of a loop that retries quickly: each one once a minute, and as an ERROR once they last."""
+    """Logs the failures of a loop that retries: each one once a minute, and as an ERROR once they last."""
 
     def __init__(self, log: logging.Logger) -> None:
         self._log = log
-        self._since = self._failed_at = self._logged_at = -math.inf
+        self._count = 0
+        self._since = self._logged_at = -math.inf
         self._logged: tuple[int, str] | None = None
 
-    def succeeded(self) -> None:
-        """Note a success, after which the next failure is a new one."""
-        self._failed_at = -math.inf
+    def reset(self) -> None:
+        """Begin a new series with the next failure, as after a success."""
+        self._count = 0
 
-    def report(self, what: str, error: Exception) -> None:
+    def report(self, what: str, error: Exception | str) -> None:
         """Log `what: error`. A PostgreSQL that is starting or stopping is no reason for a warning, until that lasts."""
         now, line = time.monotonic(), f"{what}: {str(error).strip()}"
-        if now - self._failed_at > REPEAT_S:
-            self._since = now
-        self._failed_at = now
-        is_lasting, is_expected = now - self._since >= LASTING_S, CANNOT_CONNECT_NOW in line
+        self._since, self._count = self._since if self._count else now, self._count + 1
+        is_lasting = now - self._since >= LASTING_S and self._count >= LASTING_FAILURES
+        is_expected = CANNOT_CONNECT_NOW in line
         level = logging.ERROR if is_lasting else logging.INFO if is_expected else logging.WARNING
-        if (level, line) == self._logged and now - self._logged_at < REPEAT_S:
+        # A process ID, a time or a longer back-off does not make it another failure.
+        failure = level, re.sub(r"\d+", "", line)
+        if failure == self._logged and now - self._logged_at < REPEAT_S:
             level = logging.DEBUG
         else:
-            self._logged, self._logged_at = (level, line), now
+            self._logged, self._logged_at = failure, now
         self._log.log(level, line)

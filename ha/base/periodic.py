@@ -65,7 +65,7 @@ class PeriodicTask:
         except Exception:
             self.log.exception("retrying in %g s", self._again_s)
         else:
-            self._failures.succeeded()
+            self._failures.reset()
             if pause is not None:
                 return pause
             return self.pace.pause_s(self._period_s, self._calm_s) if self.pace else self._period_s

@@ -16,7 +16,7 @@ import psycopg2
 
 from ha.backup.pgbackrest import failed
 from ha.base import timeouts
-from ha.base.logs import Crashes, FailureLog, one_line
+from ha.base.logs import LASTING_S, Crashes, FailureLog, one_line
 from ha.base.process import STABLE_S, restart_in_s
 from ha.base.settings import SettingsError
 from ha.decider import action as do
@@ -115,6 +115,9 @@ class Executor:
 
     def _attempt(self, action: Action, now: Snapshot, reply: Future[Reply] | None) -> None:
         result: Reply | None = Reply(False, "the agent failed unexpectedly; see its log")
+        # An action that was no longer needed has ended its series of failures without a success.
+        if time.monotonic() - self.attempts.get(kind_of(action), NEVER_TRIED).at > LASTING_S:
+            self._failures[kind_of(action)].reset()
         try:
             result = self._run(action, now)
         except FAILURES as error:
@@ -123,7 +126,7 @@ class Executor:
             self._failures[kind_of(action)].report(f"will retry the action {name}", error)
             self._error = kind_of(action), one_line(error)
         else:
-            self._failures[kind_of(action)].succeeded()
+            self._failures[kind_of(action)].reset()
         finally:
             if result is not None:
                 self._record(kind_of(action), succeeded=result.succeeded)
@@ -260,8 +263,11 @@ class Executor:
                 return None
             restoring = instance.actions.restoring
             what = "the restore" if restoring and restoring.target else "initdb"
-            instance.once.say(f"{what} failed, retrying in {timeouts.RESTORE_AGAIN_S:.0f} s: {failed(error)}")
+            retrying = f"{what} failed, retrying in {timeouts.RESTORE_AGAIN_S:.0f} s"
+            self._failures[Bootstrap].report(retrying, failed(error))
+            instance.once.last = f"{retrying}: {failed(error)}"
             return Reply(False)
+        self._failures[Bootstrap].reset()
         return DONE
 
     def _create_data(self, now: Snapshot) -> None:

@@ -72,7 +72,7 @@ class Decider:
             self._failures.report("will retry in the next tick", error)
             action = Wait()
         else:
-            self._failures.succeeded()
+            self._failures.reset()
         if not self._instance.pace.is_calm:
             self._instance.feed.publish()
         last, self._last = self._last, (kind_of(action), self.state)

@@ -17,6 +17,7 @@ from contextlib import closing
 from pathlib import Path
 
 from ha.base import twin_logins
+from ha.base.logs import FailureLog
 from ha.base.process import CommandFailed
 from ha.base.settings import Pooled, Settings
 from ha.net.http import Poller
@@ -82,6 +83,7 @@ class PooledPort:
         self._watched_as = ""
         self._held_at: float | None = None
         self._held_s = 0.0
+        self._failures = FailureLog(log)
         self._responded_at = self._busy_at = 0.0
         self._is_stopped = False
         self._has_stale_logins = False
@@ -122,9 +124,10 @@ class PooledPort:
                     if not self.is_in_long_hold:
                         self.pgbouncer.let_clients_wait(WAIT_S)
             except (OSError, CommandFailed) as error:
-                log.warning("cannot update PgBouncer, retrying in the next round: %s", error)
+                self._failures.report("cannot update PgBouncer, retrying in the next round", error)
                 self._stop_if_hung()
             else:
+                self._failures.reset()
                 self._responded_at = self._busy_at = time.monotonic()
 
     def _stop_if_hung(self) -> None:

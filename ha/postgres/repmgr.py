@@ -53,6 +53,8 @@ USER = " user=([^ ]+)"
 HOST = "host=([^ ]+)"
 PROBLEM = re.compile(r"^(?:\[.*?\] )?\[?ERROR[]:] (.*)", re.MULTILINE)
 """An error message of repmgr or repmgrd, without the lines that follow it, which have connection strings."""
+DETAIL = re.compile(r"ERROR[]:] .*\n(?:\[.*?\] )?\[?DETAIL[]:] (?!.*(?:host=|:$))(.+)", re.MULTILINE)
+"""The cause of an error, unless that line has or announces a connection string."""
 REASON = re.compile(r"(?:(?:FATAL:|failed:(?! +FATAL:)) +|^(?=could not translate ))(.*)", re.MULTILINE)
 """Why libpq could not connect, which repmgr prints in the lines after its error message."""
 NEXT_MESSAGE = re.compile(r"\[.*?\] \[(?!DETAIL)")
@@ -73,8 +75,8 @@ def _repmgr(settings: Settings, *words: str, config: str = "repmgr.conf", **env:
 
 
 def _problems(output: str) -> str:
-    """Return repmgr's error messages, and the reason if a connection has failed."""
-    found = [*PROBLEM.findall(output), *REASON.findall(output)]
+    """Return repmgr's error messages with their details, and the reason if a connection has failed."""
+    found = [*PROBLEM.findall(output), *DETAIL.findall(output), *REASON.findall(output)]
     return "\n".join(dict.fromkeys(found)) or output
 
 

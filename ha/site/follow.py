@@ -13,6 +13,7 @@ from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import parse_point
 from ha.backup.restore_from_backup import Unreachable
 from ha.base.atomic_file import sync_folder
+from ha.base.logs import FailureLog
 from ha.base.process import CommandFailed, back_off_s
 from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.data_directory import read_control
@@ -117,12 +118,14 @@ class Follower:
         """Follow until the copy is sealed, the site is active or the pod terminates. Errors are retried."""
         self.progress, self._listed_for, failures = Progress(), None, 0
         self._failing_since = self._stuck_at = None
+        failure_log = FailureLog(log)
         try:
             while not self._why_stop():
                 self._site.changed.clear()
                 marker = self._site.record.marker
                 try:
                     pause_s, failures = self._run_once(), 0
+                    failure_log.reset()
                 except Abandoned:
                     return
                 except (*REPOSITORY_ERRORS, Unreachable) as error:
@@ -130,7 +133,9 @@ class Follower:
                     self._stuck_at = marker if self._note_failure() >= LASTING_S else None
                     is_awaited = self._site.record.is_activating
                     pause_s = AGAIN_S if is_awaited else back_off_s(failures, AGAIN_S, MAX_PAUSE_S)
-                    log.warning("cannot follow the active site, retrying in %.0f s: %s", pause_s, self.error)
+                    failure_log.report(
+                        f"cannot follow the active site, retrying in {pause_s:.0f} s", self.error
+                    )
                     self._say(f"cannot follow the active site: {self.error}")
                 self._pause(pause_s)
         finally:

@@ -12,6 +12,7 @@ from typing import Any
 
 from ha.backup.pgbackrest import failed
 from ha.base.atomic_file import AtomicFile
+from ha.base.logs import FailureLog
 from ha.base.process import CommandFailed
 from ha.base.settings import SettingsError, Site
 from ha.failover.instance import Instance
@@ -48,6 +49,7 @@ class SiteState:
         self._stored = Listing()
         self._began = self._read_at = self._hurry_until = float("-inf")
         self.is_checked = False
+        self._failure_log = FailureLog(log)
         self.error = ""
         """Why the markers could not be read or written at the last attempt."""
         self.changed = threading.Event()
@@ -169,10 +171,10 @@ class SiteState:
                 self.error = ""
             if not self.error:
                 self._publish()
+                self._failure_log.reset()
         except REPOSITORY_ERRORS as error:
-            if (why := failed(error)) != self.error:
-                log.warning("cannot use the sites' markers in the backup repository: %s", why)
-            self.error = why
+            self.error = failed(error)
+            self._failure_log.report("cannot use the sites' markers in the backup repository", self.error)
         return HURRIED_S if self.is_hurried else 1.0
 
     def _period_s(self) -> float:

@@ -16,15 +16,16 @@ STARTING = 'connection to server on socket "/run" failed:\n\tFATAL:  the databas
     [
         (STARTING, range(0, 150, 10), "INFO INFO ERROR"),
         ("100% full", range(0, 150, 10), "WARNING WARNING ERROR"),
-        ("100% full", (0, 1, 500, 1000), "WARNING WARNING WARNING"),
+        ("process {} failed", range(0, 150, 10), "WARNING WARNING ERROR"),
+        ("timed out", (0, 500, 1000), "WARNING WARNING ERROR"),
     ],
 )
 def test_only_a_lasting_failure_is_an_error(error, times, levels, caplog, monkeypatch):
     caplog.set_level(logging.INFO)
     monkeypatch.setattr(logs, "time", SimpleNamespace(monotonic=iter(times).__next__))
     failures = logs.FailureLog(logging.getLogger("ha.test"))
-    for _ in times:
-        failures.report("will retry", OSError(error))
+    for at in times:
+        failures.report("will retry", OSError(error.format(at)))
     assert [record.levelname for record in caplog.records] == levels.split()
 
 
@@ -34,6 +35,10 @@ def test_a_success_between_failures_keeps_them_from_lasting(caplog, monkeypatch)
     for _ in range(10):
         task.once()
     assert {record.levelname for record in caplog.records} == {"WARNING"}
+
+
+def test_only_line_breaks_are_replaced():
+    assert logs.one_line('role "a  b":\r\n\n\tdenied\n') == 'role "a  b": denied'
 
 
 def test_the_fifth_crash_of_a_series_is_an_error_however_long_each_run_was():

@@ -85,6 +85,11 @@ def test_pg_ctl_is_not_used_if_repmgr_succeeds(settings: Settings, monkeypatch: 
     assert (standby.primary, standby.commands) == (True, [])
 
 
+@pytest.mark.parametrize(("detail", "shown"), [("disk full", "\ndisk full"), ('using "host=a"', "")])
+def test_an_error_keeps_its_detail(detail, shown):
+    assert repmgr._problems(f"NOTICE: a\nDETAIL: b\nERROR: no\nDETAIL: {detail}\n") == f"no{shown}"
+
+
 def test_the_log_has_repmgrs_notices_and_reasons_but_no_connection_strings(
     settings, monkeypatch, tmp_path, capsys
 ):
