@@ -182,9 +182,9 @@ class GkeTarget(KubernetesTarget):
 
     def plan(self, run: str, rates: Mapping[str, float] | None = None) -> Plan:
         """Return the in-cluster clients' configuration for a run. Raises TargetError."""
-        members = {member: f"chaos-{member}:{PORT}" for member in self.facts().members}
+        members = {member: f"chaos-{member}-{self._runner}:{PORT}" for member in self.facts().members}
         todo, role = "todo:80" if self.has_application else "", self._role
-        pool = f"chaos-pgpool:{PORT}"
+        pool = f"chaos-pgpool-{self._runner}:{PORT}"
         return Plan(run, rates or {}, members, pool, todo, CLIENTS_S, role.user, role.database)
 
     def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:

@@ -140,8 +140,8 @@ def test_helper_objects_are_owned_by_the_job() -> None:
     made = helpers("r/pgpool:1", ("postgres-0",), "me", "uid-1")["items"]
     assert [item["metadata"]["name"] for item in made] == [
         "kube-flask-chaos-shells",
-        "chaos-pgpool",
-        "chaos-postgres-0",
+        "chaos-pgpool-me",
+        "chaos-postgres-0-me",
     ]
     assert {item["metadata"]["ownerReferences"][0]["uid"] for item in made} == {"uid-1"}
     assert "ownerReferences" not in helpers("i", (), "me", "")["items"][0]["metadata"]
