@@ -20,11 +20,11 @@ TESTS = Path("results", "e2e-full.json")
 SHARE = 0.5
 """The fraction of the clients in the soak and in published series. Two cores are too slow for all."""
 SEED = 1
-SEVERE = {
-    *("lost", "duplicated", "unexpected", "shown-then-lost", "outside-newest-history"),
-    *("stale-read", "non-monotonic-read", "deposed-answer", "health"),
+EXCUSABLE = {
+    *("promotion", "failover", "removal", "ended-session", "bulk-load", "write-gap", "read-gap"),
+    *("recovery", "redundancy", "budget", "eviction"),
 }
-"""Findings that count as a failure even in an invalid run, because a busy machine is no excuse for them."""
+"""Findings that a busy machine can cause. Any other counts as a failure even in an invalid run."""
 State = Literal["passed", "failed", "skipped", "left"]
 
 
@@ -144,6 +144,6 @@ def _run_of(result: results.Result) -> Run:
 
 
 def _judged(checkers: Sequence[str], invalid_because: Sequence[str]) -> Run:
-    if invalid_because and SEVERE.isdisjoint(checkers):
+    if invalid_because and EXCUSABLE.issuperset(checkers):
         return Run("invalid", " ".join((*invalid_because, *(f"Found: {name}." for name in checkers))))
     return Run("failed", ", ".join(checkers)) if checkers else Run("passed")

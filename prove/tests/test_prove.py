@@ -15,7 +15,7 @@ from chaos.report.tests.results import LOST, result
 from e2e.support.results import add
 from prove import runner, summary
 from prove.__main__ import work
-from prove.evidence import Evidence, Recorded, Run
+from prove.evidence import Evidence, Recorded, Run, _judged
 from prove.plan import Plan
 
 WORDS = {"p": "passed", "f": "failed", "s": "skipped", "i": "invalid"}
@@ -116,3 +116,10 @@ def test_the_command_cleans_up_however_its_parent_is_stopped(name):
 with interrupted_by_signals(): run_to_end(["sh", "-c", {child!r}], ".", 100)"""
     done = subprocess.run([sys.executable, "-c", parent], capture_output=True, text=True, check=False)
     assert done.stdout == "healed\n"
+
+
+@pytest.mark.parametrize(
+    ("found", "outcome"), [("write-gap", "invalid"), ("restored", "failed"), ("convergence", "failed")]
+)
+def test_a_busy_machine_does_not_excuse_wrong_data(found, outcome):
+    assert _judged([found], ["busy"]).outcome == outcome
