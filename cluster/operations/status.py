@@ -25,6 +25,8 @@ __all__ = [
     "start_problems",
 ]
 
+BAD_SETTINGS = 2
+"""The exit code of `ha` if the settings rule a command out. All pods share them, so no other pod need be tried."""
 HA_STATUS_S = 20
 
 
@@ -110,4 +112,6 @@ def _ha(kubectl: Kubectl, selector: str, *arguments: str) -> tuple[str, bool]:
             # For an unhealthy cluster, `ha status` prints its table and exits with 1.
             if error.stdout.strip():
                 return error.stdout.strip(), False
+            if error.returncode == BAD_SETTINGS:
+                return error.reason, False
     return f"`ha {' '.join(arguments)}` failed or timed out on every postgres pod", False

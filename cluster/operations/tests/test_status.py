@@ -18,3 +18,10 @@ from cluster.operations.status import is_standby_site
 def test_only_the_phase_standby_counts(ha_site_status, expected):
     script = f'case "$*" in get*) echo pod/postgres-0 ;; *"ha site status") {ha_site_status} ;; esac'
     assert is_standby_site(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x") is expected
+
+
+@pytest.mark.parametrize(("code", "tried"), [(1, 3), (2, 1)])
+def test_one_pod_answers_for_the_settings(code, tried, tmp_path):
+    script = f'case "$*" in get*) echo a b c ;; *) echo >> {tmp_path}/calls; exit {code} ;; esac'
+    assert not is_standby_site(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x")
+    assert (tmp_path / "calls").read_text().count("\n") == tried
