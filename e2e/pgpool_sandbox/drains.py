@@ -201,7 +201,7 @@ def check_a_client_that_leaves_frees_its_slot(gate: SessionGate, _: Path) -> Non
         assert value(other, "SELECT count(*) FROM dropped") == 0
 
 
-def check_a_wrong_login_does_not_wait(_: SessionGate) -> None:
+def check_a_wrong_login_does_not_wait(_: SessionGate, __: Path) -> None:
     began = time.monotonic()
     assert "password authentication failed" in refusal(user="nobody")
     assert time.monotonic() - began < WITHIN_S

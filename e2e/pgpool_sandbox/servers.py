@@ -10,9 +10,11 @@ from pathlib import Path
 
 import psycopg2
 
+from ha.base.process import stop
 from ha.base.settings import Secrets, Settings
 from ha.databases.scram import verifier_of
 from ha.pgpool import config
+from ha.pgpool.process import FAST_STOP_S
 
 POOLER, PORT, READ_PORT = "127.0.0.1", 5432, 5433
 INSTANCES = {"postgres-0": "127.0.0.2", "postgres-1": "127.0.0.3"}
@@ -108,7 +110,8 @@ def _pgpool(folder: Path, log: Path) -> Iterator[None]:
                 time.sleep(0.2)
             yield
         finally:
-            pgpool.send_signal(signal.SIGINT)
+            # pgpool waits for ever for a worker that it has forked just before the signal. The agent kills it too.
+            stop(pgpool, signal.SIGINT, within_s=FAST_STOP_S, beat=lambda: None)
 
 
 @contextmanager
