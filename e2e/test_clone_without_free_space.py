@@ -28,6 +28,8 @@ GIVEN_UP = "decision give up the old data"
 def size_mb(target: KindTarget, kubectl: Kubectl) -> Iterator[int]:
     """Grow the database beyond the free space that the test leaves, and yield its size in MB."""
     psql(kubectl, primary(target).name, FILLER, database="todo")
+    # Otherwise autovacuum writes the whole table to the WAL again, which fills the small volume.
+    psql(kubectl, primary(target).name, "VACUUM (FREEZE, ANALYZE) filler", database="todo")
     # Only one standby has acknowledged the table. The other must catch up too, or its WAL would not fit later.
     standbys = len(target.facts().members) - 1
     eventually(
