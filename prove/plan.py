@@ -105,7 +105,9 @@ class Plan:
 
         for name, tests in groupby(sorted(self.tests, key=module), key=module):
             evidence = [self.recorded.test(self.code, test) for test in tests]
-            steps = [s for one in evidence for s in self._steps(one, took.get(one.name), TEST_S, one.name)]
+            # Too high a guess splits a module into slices, each of which sets up its fixtures again.
+            guess = statistics.median([took[one.name] for one in evidence if one.name in took] or [TEST_S])
+            steps = [s for one in evidence for s in self._steps(one, took.get(one.name), guess, one.name)]
             yield Item("tests", name, evidence, steps, command)
 
     def _mutants(self) -> Iterator[Item]:

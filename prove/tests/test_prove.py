@@ -123,3 +123,8 @@ with interrupted_by_signals(): run_to_end(["sh", "-c", {child!r}], ".", 100)"""
 )
 def test_a_busy_machine_does_not_excuse_wrong_data(found, outcome):
     assert _judged([found], ["busy"]).outcome == outcome
+
+
+def test_a_new_test_is_guessed_to_take_as_long_as_the_others_of_its_module():
+    first, second, *_ = Plan(Recorded([row("a.py::x", "passed")]), "new", TESTS).items()
+    assert [step.seconds for step in (*first.steps, *second.steps)] == [600, 90]
