@@ -328,6 +328,17 @@ def test_a_term_ends_also_during_the_back_off_after_a_failed_upload(primary):
     assert (primary.archiving.term, primary.archiving.lineage) == (None, "")
 
 
+def test_uploads_that_keep_failing_become_an_error(primary, monkeypatch, caplog):
+    monkeypatch.setattr("ha.base.logs.LASTING_S", 0)
+    monkeypatch.setattr("ha.backup.archiving.AGAIN_S", 0)
+    primary.lead()
+    primary.confirm(6 * SEGMENT_BYTES)
+    primary.tool.is_away = True
+    for _ in range(5):
+        primary.archiving.tick()
+    assert [one.levelname for one in caplog.records if "failed" in one.message] == ["WARNING", "ERROR"]
+
+
 def test_a_restore_ends_the_term_also_if_an_upload_has_blocked_all_the_while(primary, monkeypatch):
     opened(primary)
     monkeypatch.setattr(type(primary.server), "pids", {4711})
