@@ -16,6 +16,7 @@ __all__ = ["Recorder", "ResultsError", "Row", "add", "kept", "merged"]
 
 Row = dict[str, Any]
 WHY_LENGTH = 300
+ROOT = Path(__file__).parents[2]
 
 
 class ResultsError(ValueError):
@@ -67,11 +68,11 @@ def row(reports: Sequence[pytest.TestReport], version: str, code: str) -> Row:
 
 
 def _why(report: pytest.TestReport) -> str:
-    """Return the reason for a skip, or the first line of a failure."""
+    """Return the reason for a skip, or the first line of a failure without the checkout's path."""
     if isinstance(report.longrepr, tuple):
         return report.longrepr[2].removeprefix("Skipped: ")
     crash = getattr(report.longrepr, "reprcrash", None)
-    return str(crash.message).partition("\n")[0] if crash else ""
+    return str(crash.message).partition("\n")[0].replace(f"{ROOT}/", "") if crash else ""
 
 
 def merged(old: Iterable[Row], new: Row) -> list[Row]:
