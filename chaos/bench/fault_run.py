@@ -22,9 +22,14 @@ BEFORE_S = 2.0
 
 
 def run_fault(
-    platform: Platform, experiment: Experiment, fault: FaultStep, folder: Path, progress: Progress
+    platform: Platform,
+    experiment: Experiment,
+    fault: FaultStep,
+    folder: Path,
+    progress: Progress,
+    settle_s: float = 0.0,
 ) -> tuple[Verdict, str, float]:
-    """Inject a fault, and heal it once its time is up and the clients succeed.
+    """Inject a fault, and heal it `settle_s` after its time is up and the clients succeed.
 
     Return the verdict, the history's path below `folder`, and the monotonic time at which the heal began. The clients
     run until the platform is healthy, so problems that the recovery causes count too. Every fault is healed before this
@@ -41,6 +46,7 @@ def run_fault(
         except RunError as error:
             # The run still counts: leaving it out would hide the worst result.
             progress.note(str(error))
+        live.hold(settle_s)
         # Leaving the block heals the fault, with retries and with Ctrl-C deferred.
         progress.step(f"healing {fault.kind}")
         healed_at = time.monotonic()

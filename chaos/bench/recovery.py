@@ -22,6 +22,11 @@ from chaos.history import stream
 from chaos.progress import Progress
 
 KEPT = (PREFIX, "until.", "redundancy", "busy_mean", "steal_max", "pace")
+SETTLE_S = 2 * SLOW_S
+"""How long the fault stays after the clients succeed again.
+
+An operation that hangs from a late failover must be slow before the heal, or it would count for the node's return.
+"""
 
 
 def measure(platform: Platform, name: str, folder: Path, progress: Progress) -> Outcome:
@@ -36,7 +41,7 @@ def measure(platform: Platform, name: str, folder: Path, progress: Progress) -> 
         workloads={CONNECT: APPLICATION_RATE},
     )
     step = FaultStep(kind=case.fault, on=instance, hold_s=case.hold_s)
-    verdict, history, healed_at = run_fault(platform, experiment, step, folder, progress)
+    verdict, history, healed_at = run_fault(platform, experiment, step, folder, progress, SETTLE_S)
     events = HistoryIndex(stream(folder / history))
     phases = split_at_heal([*events.operations, *events.reads], max(injections(events.faults)), healed_at)
     return outcome_of(verdict, history, phases)
