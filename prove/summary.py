@@ -45,6 +45,18 @@ def blemishes(plan: Plan) -> list[str]:
     ]
 
 
+def older_failures(plan: Plan) -> list[str]:
+    """Return a line for each test whose last result is a failure on other code."""
+    ran = sorted(
+        (row for row in plan.recorded.tests if row["outcome"] != "skipped"), key=lambda row: row["at"]
+    )
+    return [
+        f"- tests, `{test}`: **failed on other code, and has not run since.**"
+        for test, row in {row["test"]: row for row in ran}.items()
+        if test in plan.tests and row["outcome"] == "failed" and row.get("code") != plan.code
+    ]
+
+
 def _history(evidence: Evidence) -> str:
     runs = Counter(run.outcome for run in evidence.runs)
     reasons = dict.fromkeys(" ".join(run.why.replace("`", "'").split()) for run in evidence.runs if run.why)
@@ -57,7 +69,9 @@ def _history(evidence: Evidence) -> str:
 
 def report(plan: Plan) -> str:
     """Return the table of states, and the list of all runs that did not pass."""
-    return "\n\n".join(filter(None, (counts(plan.items()), "\n".join(blemishes(plan)))))
+    return "\n\n".join(
+        filter(None, (counts(plan.items()), "\n".join(blemishes(plan) + older_failures(plan))))
+    )
 
 
 def page(recorded: Recorded, code: str, tests: Sequence[str]) -> str:
@@ -69,7 +83,7 @@ def page(recorded: Recorded, code: str, tests: Sequence[str]) -> str:
 [`make prove`](../prove/README.md) records every run in this folder, and `{REGENERATE}` generates this page.
 The figures are in [Results](../docs/reference/results.md) and the [benchmark](../docs/how-to/benchmark.md).
 The table counts tests, [mutants](mutants.md), series of runs and soak rounds.
-Every failed, skipped or invalid run is listed below it.
+Every failed, skipped or invalid run of that code is listed below it.
 
 ## Current code when this page was generated: `{code}`
 

@@ -86,7 +86,9 @@ def add(path: Path, records: Iterable[Record]) -> None:
 
 
 def current(records: Sequence[Record]) -> list[Record]:
-    """Keep, for each case, the series of its newest valid run of the newest release."""
+    """Keep, for each case, the series of the newest release's newest run that is valid or has a finding."""
     ordered = sorted(records, key=lambda record: (number(record.setup.release), record.at))
-    newest = {(one.stage, one.case): one.setup.series for one in ordered if not one.invalid_because}
+    newest = {
+        (one.stage, one.case): one.setup.series for one in ordered if one.findings or not one.invalid_because
+    }
     return [one for one in ordered if newest.get((one.stage, one.case)) == one.setup.series]

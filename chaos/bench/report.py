@@ -65,7 +65,7 @@ def headline(published: Sequence[Record], code: str) -> str:
     older = "" if code and all(one.setup.code == code for one in shown) else OLDER
     more = f"[Method, all figures, and where Patroni is better]({MANUAL.as_posix()})."
     measured = f"Measured with {codes} on kind ({machines}); lost writes: {lost:.0f}."
-    return f"{tables.summary(shown)}\n\n{older}{measured} {more}\n"
+    return f"{tables.summary(shown)}\n\n{older}{measured}{tables.failures(shown)} {more}\n"
 
 
 def write(shown: Sequence[Record], folder: Path) -> str:

@@ -35,6 +35,7 @@ from chaos.checkers.gaps import quantile
 from chaos.report.results import MIN_RUNS_FOR_P95
 
 CLIENT_KINDS = {"connections": "new connections", "sessions": "open sessions", "http": "HTTP"}
+AT_RETURN = "slowest operation when the node returns"
 BASELINES = ((PGPOOL, DIRECT), (POOLED, STOCK))
 """The routes whose throughput is shown as a ratio, each with its baseline."""
 
@@ -131,16 +132,23 @@ def headline_figures(records: Sequence[Record]) -> list[tuple[str, str, list[lis
             slowest = [values(records, RECOVERY, name, who, RETURN_SLOWEST) for who in both]
             figure = "recovery time" if any(slowest) else "recovery time, including the node's return"
             rows.append((case.title, figure, [recovery_times(records, name, who) for who in both]))
-            rows.append((case.title, "slowest operation when the node returns", slowest))
+            rows.append((case.title, AT_RETURN, slowest))
     return rows
 
 
 def summary(records: Sequence[Record]) -> str:
     """Return the README's table, without the rows that a platform has no runs for."""
+    names = {case.title: name for name, case in CASES.items()}
+
+    def cell(fault: str, figure: str, who: str, times: Sequence[float]) -> str:
+        errors = sum(values(records, RECOVERY, names[fault], who, RETURN_FAILED))
+        failed = f"; errors: {errors:.0f}" if errors and figure == AT_RETURN else ""
+        return f"{_median(times)} / {seconds(max(times))} ({len(times)}){failed}"
+
     rows = [
-        (fault, figure, *(f"{_median(one)} / {seconds(max(one))} ({len(one)})" for one in times))
-        for fault, figure, times in headline_figures(records)
-        if all(times)
+        (fault, figure, cell(fault, figure, OURS, ours), cell(fault, figure, PATRONI, theirs))
+        for fault, figure, (ours, theirs) in headline_figures(records)
+        if ours and theirs
     ]
     return table(("fault", "median / maximum (runs)", OURS, PATRONI), rows)
 
@@ -268,8 +276,14 @@ def conditions(records: Sequence[Record]) -> str:
     for one in records:
         stages.setdefault(code_of(one), []).append(one.stage)
     text += f" Stages: {'; '.join(f'{each_once(names)} on {code}' for code, names in stages.items())}."
+    return text + failures(records)
+
+
+def failures(records: Sequence[Record]) -> str:
+    """Return sentences on the invalid runs and the failed checks, each with a space before it."""
+    text = ""
     if invalid := sum(bool(one.invalid_because) for one in records):
         text += f" Invalid runs, which were repeated: {invalid}."
-    if failed := each_once(f"{name} ({one.subject}, {one.case})" for one in records for name in one.findings):
-        text += f" **Failed checks:** {failed}."
+    if failed := [f"{name} ({one.subject}, {one.case})" for one in records for name in one.findings]:
+        text += f" **Failed checks:** {', '.join(dict.fromkeys(failed))}."
     return text

@@ -14,10 +14,10 @@
   tests: ["e2e/test_switchover.py -m full -k documented_clients --runs 20"]
   release: 0.12.0
   measured: "20 drains, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 22,553 transactions. Longest wait, median / p95: 0.8 / 1.1 s"
-- promise: PgBouncer sessions survive a switchover, a PostgreSQL rollout and a parameter change.
+- promise: PgBouncer sessions survive a switchover, and the PostgreSQL rollout for a changed parameter.
   tests: ["e2e/test_switchover.py -m 'full or not full' -k \"without_client_errors or outlasts\""]
   release: 0.12.0
-  measured: "One run each, 200 sessions: 0 errors in 3,658 transactions. Longest wait 0.8 s, or 2.6 s when a long transaction had to be terminated"
+  measured: "One run each, 200 sessions: 0 errors. Longest wait 0.8 s, or 2.6 s when a long transaction had to be terminated"
 - promise: In a failover, PgBouncer clients do not queue behind connections to the failed primary.
   tests: ["e2e/test_switchover.py -m 'full or not full' -k \"lost_primary or node_that_is_cut_off\""]
   release: 0.12.0

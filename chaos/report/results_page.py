@@ -84,10 +84,14 @@ def newest(measured: Sequence[Measured]) -> dict[str, Measured]:
 
 
 def _passed_runs(measured: Measured) -> str:
-    """Format how many runs passed. If any failed, use bold and name the checkers."""
-    if not measured.failed:
-        return f"{measured.passed} of {measured.n}"
-    return f"**{measured.passed} of {measured.n}** ({', '.join(measured.broken)})"
+    """Format how many runs passed. If any failed, use bold and name the checkers. Invalid runs follow."""
+    text = f"{measured.passed} of {measured.n}"
+    if measured.failed:
+        text = f"**{text}** ({', '.join(measured.broken)})"
+    if invalid := [run for run in measured.runs if not run.valid]:
+        checkers = ", ".join(sorted({found.checker for run in invalid for found in run.findings}))
+        text += f"; {len(invalid)} invalid or unfinished" + (f" (**{checkers}**)" if checkers else "")
+    return text
 
 
 def _code(measured: Measured) -> str:
@@ -116,8 +120,8 @@ def page(
     experiments: Mapping[str, Experiment],
     code: str,
 ) -> str:
-    """Render docs/reference/results.md. An experiment's series of the code hash `code` is preferred."""
-    found = newest(sorted(measured, key=lambda each: each.series.code != code))
+    """Render docs/reference/results.md. It prefers a series of the code hash `code`, and then its largest."""
+    found = newest(sorted(measured, key=lambda each: -each.n if each.series.code == code else 0))
     shown = {one.experiment: found[one.experiment] for one in promises if one.experiment in found}
     failovers = [
         each

@@ -81,6 +81,12 @@ def test_a_failure_stays_on_the_page_after_a_pass_a_rename_and_a_new_commit():
     assert "`a.py::y`: **skipped, which is not a pass.**" in page
 
 
+def test_a_failure_on_older_code_is_listed_until_the_test_has_run_again():
+    rows = [row("a.py::x", "failed"), row("a.py::y", "failed"), row("a.py::y", "passed")]
+    [line] = summary.older_failures(Plan(Recorded(tests=rows), "newer", TESTS))
+    assert "a.py::x" in line
+
+
 def test_a_test_that_hangs_has_failed(tmp_path, monkeypatch):
     def pass_one_and_hang(*_):
         add(tmp_path / runner.TESTS, row("a.py::x", "passed"))

@@ -38,6 +38,9 @@ def test_an_invalid_run_counts_only_with_its_lost_writes():
     )
     assert "Invalid runs, which were repeated: 1. **Failed checks:** lost (kube-flask, pod-lost)." in text
     assert "Test CPU, 2 cores. Measured with `make bench`." in text
+    assert "**Failed checks:** lost" in report.headline([*BOTH, invalid], "")
+    of_newer_code = replace(invalid, setup=replace(SETUP, code="new"))
+    assert "**Failed checks:** lost" in report.page(records.current([*BOTH, of_newer_code]))
 
 
 def test_the_page_says_where_patroni_is_better():
@@ -68,7 +71,7 @@ def test_only_runs_of_one_code_hash_are_mixed_across_processors(code, is_mixed):
 def test_the_readme_quotes_the_newest_complete_code_hash_and_says_if_it_is_older():
     figures = {
         DOWNTIME: {"downtime": 1},
-        RECOVERY: {"outage.http": 3, "outage.sessions": 9, "return.slowest": 5},
+        RECOVERY: {"outage.http": 3, "outage.sessions": 9, "return.slowest": 5, "return.failed": 2},
     }
     cells = [
         (case, who, figures[stage], stage)
@@ -81,6 +84,7 @@ def test_the_readme_quotes_the_newest_complete_code_hash_and_says_if_it_is_older
     text = report.headline([*BOTH, *first, *second[1:]], "a")
     assert "| standby's node cut off | recovery time | 9.00 s / 9.00 s (10) | 9.00 s / 9.00 s (10) |" in text
     assert (text.count("(10)"), report.OLDER in text) == (18, False)
+    assert text.count("errors") == text.count("5.00 s (10); errors: 20") == 4
     assert f"{report.OLDER}Measured with code `a`" in report.headline([*first, *second[1:]], "b")
 
 

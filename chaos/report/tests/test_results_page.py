@@ -32,6 +32,13 @@ def test_row_shows_passed_runs_and_downtime() -> None:
 
 def test_row_highlights_failed_runs() -> None:
     assert row(result(), result(number=2, findings=(LOST,)))[2] == "**1 of 2** (lost)"
+    invalid = result(number=2, valid=False, findings=(LOST,))
+    assert row(result(), invalid)[2] == "1 of 1; 1 invalid or unfinished (**lost**)"
+
+
+def test_a_later_run_with_fewer_clients_does_not_replace_a_series() -> None:
+    runs = (result(number=n, code="abc", clients=share) for n, share in enumerate((0.5, 0.5, 0.05)))
+    assert row(*runs)[2] == "2 of 2"
 
 
 @pytest.mark.parametrize("other", [{"cluster": "dsn"}, {"profile": "bitnami"}, {"valid": False}])
