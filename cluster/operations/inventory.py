@@ -82,7 +82,7 @@ def _missing_secrets(
         f"{ours} exec deploy/{installation.named('pgpool')} -- ha secrets export | "
         f"{ours} exec -i sts/{installation.named('postgres')} -- ha secrets recover | {ours} create -f -",
     )
-    generated = recover if any(map(_is_started_pooler, live)) else (NOT_YET_CREATED, "")
+    generated = recover if any(map(_has_read_secrets, live)) else (NOT_YET_CREATED, "")
     remedies = dict.fromkeys(("passwords", "passphrase", "role"), generated) | {"issued": (APPLY, "")}
     missing: dict[tuple[str, str], list[str]] = {}
     for kind, names in by_kind.items():
@@ -91,10 +91,10 @@ def _missing_secrets(
     return [Problem(f"missing: {', '.join(names)}", *remedy) for remedy, names in missing.items()]
 
 
-def _is_started_pooler(one: Object) -> bool:
-    """Return whether this is a pooler pod that has read its Secrets, and so can export them."""
-    is_pooler = one["kind"] == "Pod" and one["metadata"]["labels"].get("app.kubernetes.io/name") == "pgpool"
-    return bool(is_pooler and one["status"].get("phase") != "Pending")
+def _has_read_secrets(one: Object) -> bool:
+    """Return whether this is an instance or a pooler pod that has started, and so holds the Secrets' values."""
+    name = one["kind"] == "Pod" and one["metadata"]["labels"].get("app.kubernetes.io/name")
+    return bool(name in ("postgres", "pgpool") and one["status"].get("phase") != "Pending")
 
 
 def _existing(kubectl: Kubectl, entries: Sequence[Entry], resource: str) -> set[str] | None:

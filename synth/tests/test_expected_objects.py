@@ -49,7 +49,7 @@ def title(doc):
     return f"{doc['kind']} {doc['metadata']['name']}"
 
 
-def pod_of(workload):
+def pod_of(workload, phase):
     name, is_deployment = workload["metadata"]["name"], workload["kind"] == "Deployment"
     owner = (
         {"kind": "ReplicaSet", "name": f"{name}-5d4f"}
@@ -59,7 +59,7 @@ def pod_of(workload):
     return {
         "kind": "Pod",
         "metadata": workload["spec"]["template"]["metadata"] | {"ownerReferences": [owner]},
-        "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+        "status": {"phase": phase, "conditions": [{"type": "Ready", "status": "True"}]},
     }
 
 
@@ -73,7 +73,7 @@ def secrets_of(platform):
     return {*used, *json.loads(script["logins.json"]), *re.findall(r'"--(?:secret|copy)=(.+?)"', text)}
 
 
-def status(platform, *, deleted=None, down=None, errors=None):
+def status(platform, *, deleted=None, down=None, errors=None, phase="Running"):
     """Return the problems of a cluster with these manifests. `errors` has kubectl's error for a resource."""
     secrets = [{"kind": "Secret", "metadata": {"name": name}} for name in secrets_of(platform)]
     docs = [doc for doc in (*platform.docs, *secrets) if doc != deleted]
@@ -85,7 +85,7 @@ def status(platform, *, deleted=None, down=None, errors=None):
             if kind in (errors or {}):
                 raise KubectlError(words, "failed", 1, stderr=errors[kind])
             if resource == "services,pods":
-                pods = [pod_of(doc) for doc in running if doc is not down]
+                pods = [pod_of(doc, phase) for doc in running if doc is not down]
                 return json.dumps({"items": [*(doc for doc in docs if doc["kind"] == "Service"), *pods]})
             found = [doc for doc in docs if doc["kind"].lower() == kind and doc["metadata"]["name"] in words]
             if "--output=json" in words:
@@ -118,11 +118,11 @@ def test_every_deleted_secret_is_named_with_a_remedy(applied):
         assert ("ha secrets recover" in problem.command) is is_generated
 
 
-def test_no_secret_is_restored_from_pods_before_a_pooler_has_started(applied):
+def test_a_secret_is_restored_from_pods_only_if_one_has_started(applied):
     secret = {"kind": "Secret", "metadata": {"name": applied.settings.secret}}
-    first = status(applied, deleted=secret, down=applied.one("Deployment", applied.settings.named("pgpool")))[
-        0
-    ]
+    poolers = applied.one("Deployment", applied.settings.named("pgpool"))
+    assert "ha secrets recover" in status(applied, deleted=secret, down=poolers)[0].command
+    first = status(applied, deleted=secret, phase="Pending")[0]
     assert (first.what, first.command) == (f"missing: {title(secret)}", "")
 
 
