@@ -33,7 +33,10 @@ INTERRUPTED = 130
 COLLECT_S = 600
 MAX_WITHOUT_RESULT = 3
 """Stop after this many items in a row that gave no result, because then the machine is at fault."""
-LONG_TESTS = ("e2e", "chaos/tests/test_gke_on_kind.py", "-m", "full", "-k", f"not ({' or '.join(LEFT_OUT)})")
+INSTEAD_OF_E2E = ("ha/move/tests/test_move_with_servers.py", "ha/tests/simulation/test_wrong_settings.py")
+"""The slow unit tests whose cases the end-to-end tests leave to them."""
+PATHS = ("e2e", "chaos/tests/test_gke_on_kind.py", *INSTEAD_OF_E2E)
+LONG_TESTS = (*PATHS, "-m", "full", "-k", f"not ({' or '.join(LEFT_OUT)})")
 
 
 def parser() -> argparse.ArgumentParser:

@@ -19,7 +19,7 @@ from ha.corruption import repair_sources
 from ha.corruption.repair_sources import BACKUP, Clone, NoIntactSource
 from ha.corruption.tests.test_repair_decision import EPOCH, P0, P1, P2, cluster
 from ha.corruption.verify_copy import invalid_files
-from ha.postgres.cloning import clone, clone_replay, private_server
+from ha.postgres.cloning import clone, clone_replay, private_server, source_queries
 from ha.postgres.data_directory import Volume
 from ha.tests.local_cluster import CONFIG, USER, Postgres, until
 from ha.tests.local_postgres import BINARIES
@@ -95,7 +95,7 @@ def settings(servers, settings, monkeypatch):
 
     monkeypatch.setattr(clone, "conninfo", conninfo)
     monkeypatch.setattr(private_server, "command_line", lambda _: [])
-    for module in (clone, clone_replay):
+    for module in (clone, clone_replay, source_queries):
         monkeypatch.setattr(module, "connect_to", lambda _, member, **__: named[member.name].connect())
     return replace(settings, volume=mine.folder, run=mine.folder)
 
