@@ -155,6 +155,21 @@ def last_commit(done):
     )
 
 
+def test_a_takeover_needs_no_repository_and_the_former_site_retires_when_that_returns(sites):
+    former, standby = sites.roles()
+    sites.repository.allow_only([])
+    done = sites.run("take-over", f"--at={standby.name}", "--yes")
+    assert done.returncode == 0
+    assert "the other site cannot learn of the takeover" in done.stdout
+    standby.on_primary("CREATE TABLE meanwhile AS SELECT 'here'")
+    standby.crash(INSTANCES)
+    assert standby.on_primary(f"TABLE {EARLIER}", "TABLE meanwhile") == ["here"] * 2
+    assert sites.run("status").returncode == 1
+    sites.repository.allow_all()
+    former.await_phase("standby")
+    sites.await_copy()
+
+
 def assert_follows(sites):
     """Write a row, and assert that a switch brings it to the other site."""
     sites.await_copy()

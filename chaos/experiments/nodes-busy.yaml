@@ -6,4 +6,4 @@ faults:
   - {kind: cpu-hog, on: primary, hold_s: 590}
   - {kind: cpu-hog, on: standby, after_s: 600, hold_s: 590}
   - {kind: cpu-hog, on: other-standby, after_s: 1200, hold_s: 590}
-bounds: {write_gap: spared, read_gap: spared, redundancy: healthy, removals: 0}
+bounds: {write_gap: spared, read_gap: spared, redundancy: healthy, failovers: 0, removals: 0}
