@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from chaos.files import write_atomically
+from e2e.support.documented import ROOT
 
 __all__ = ["Recorder", "ResultsError", "Row", "add", "kept", "merged"]
 
 Row = dict[str, Any]
 WHY_LENGTH = 300
-ROOT = Path(__file__).parents[2]
 
 
 class ResultsError(ValueError):
