@@ -60,7 +60,7 @@ def headline(published: Sequence[Record], code: str) -> str:
     """Return the README's table, which says so if its runs are not of the code hash `code`."""
     shown = quoted(published)
     lost = sum(one.figures.get("lost") or 0 for one in shown)
-    codes = ", ".join(dict.fromkeys(map(tables.code_of, shown)))
+    codes = tables.each_once(map(tables.code_of, shown))
     machines = "; ".join(dict.fromkeys(one.setup.processor for one in shown))
     older = "" if code and all(one.setup.code == code for one in shown) else OLDER
     more = f"[Method, all figures, and where Patroni is better]({MANUAL.as_posix()})."

@@ -256,12 +256,13 @@ def code_of(record: Record) -> str:
     return f"code `{record.setup.code}`" if record.setup.code else f"release {record.setup.release}"
 
 
+def each_once(texts: Iterable[str]) -> str:
+    """Join the texts with commas, without repetitions."""
+    return ", ".join(dict.fromkeys(texts))
+
+
 def conditions(records: Sequence[Record]) -> str:
     """Return the sentences that state the versions, the machine, the commands and what went wrong."""
-
-    def each_once(texts: Iterable[str]) -> str:
-        return ", ".join(dict.fromkeys(texts))
-
     setups = [one.setup for one in records]
     # A command that resumed a series repeats the whole series, so the earlier commands are left out.
     commands = {*{(one.setup, one.stage, one.case): one.command for one in records}.values()}
@@ -284,6 +285,6 @@ def failures(records: Sequence[Record]) -> str:
     text = ""
     if invalid := sum(bool(one.invalid_because) for one in records):
         text += f" Invalid runs, which were repeated: {invalid}."
-    if failed := [f"{name} ({one.subject}, {one.case})" for one in records for name in one.findings]:
-        text += f" **Failed checks:** {', '.join(dict.fromkeys(failed))}."
+    if failed := each_once(f"{name} ({one.subject}, {one.case})" for one in records for name in one.findings):
+        text += f" **Failed checks:** {failed}."
     return text
