@@ -49,9 +49,8 @@ def quoted(published: Sequence[Record]) -> list[Record]:
     )
     for code in dict.fromkeys(one.setup.code for one in reversed(runs) if one.setup.code):
         of_code = [one for one in runs if one.setup.code == code]
-        if all(
-            len(cell) >= HEADLINE_RUNS for *_, cells in tables.headline_figures(of_code) for cell in cells
-        ):
+        cells = (cell for *_, row in tables.headline_figures(of_code) for cell in row)
+        if all(len(cell.times) >= HEADLINE_RUNS for cell in cells):
             return of_code
     return records.current([one for one in runs if not one.setup.code])
 

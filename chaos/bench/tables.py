@@ -35,7 +35,6 @@ from chaos.checkers.gaps import quantile
 from chaos.report.results import MIN_RUNS_FOR_P95
 
 CLIENT_KINDS = {"connections": "new connections", "sessions": "open sessions", "http": "HTTP"}
-AT_RETURN = "slowest operation when the node returns"
 BASELINES = ((PGPOOL, DIRECT), (POOLED, STOCK))
 """The routes whose throughput is shown as a ratio, each with its baseline."""
 
@@ -121,34 +120,45 @@ def recovery(records: Sequence[Record]) -> str:
     return table(("recovery time, median", "platform", *heads), rows)
 
 
-def headline_figures(records: Sequence[Record]) -> list[tuple[str, str, list[list[float]]]]:
-    """Return the rows of the README's table: a fault, a figure, and its values on each platform."""
+@dataclass(frozen=True)
+class Cell:
+    """One platform's runs in a row of the README's table."""
+
+    times: Sequence[float]
+    errors: float = 0
+
+    def __str__(self) -> str:
+        failed = f"; errors: {self.errors:.0f}" if self.errors else ""
+        return f"{_median(self.times)} / {seconds(max(self.times))} ({len(self.times)}){failed}"
+
+
+def _at_return(records: Sequence[Record], case: str, subject: str) -> Cell:
+    errors = sum(values(records, RECOVERY, case, subject, RETURN_FAILED))
+    return Cell(values(records, RECOVERY, case, subject, RETURN_SLOWEST), errors)
+
+
+def headline_figures(records: Sequence[Record]) -> list[tuple[str, str, list[Cell]]]:
+    """Return the rows of the README's table: a fault, a figure, and a cell for each platform."""
     rows, both = [], (OURS, PATRONI)
     for name, case in CASES.items():
         if name in HEADLINE[DOWNTIME]:
-            times = [values(records, DOWNTIME, name, who, "downtime") for who in both]
-            rows.append((case.title, "write downtime", times))
+            cells = [Cell(values(records, DOWNTIME, name, who, "downtime")) for who in both]
+            rows.append((case.title, "write downtime", cells))
         if name in HEADLINE[RECOVERY]:
-            slowest = [values(records, RECOVERY, name, who, RETURN_SLOWEST) for who in both]
-            figure = "recovery time" if any(slowest) else "recovery time, including the node's return"
-            rows.append((case.title, figure, [recovery_times(records, name, who) for who in both]))
-            rows.append((case.title, AT_RETURN, slowest))
+            at_return = [_at_return(records, name, who) for who in both]
+            is_split = any(cell.times for cell in at_return)
+            figure = "recovery time" if is_split else "recovery time, including the node's return"
+            rows.append((case.title, figure, [Cell(recovery_times(records, name, who)) for who in both]))
+            rows.append((case.title, "slowest operation when the node returns", at_return))
     return rows
 
 
 def summary(records: Sequence[Record]) -> str:
     """Return the README's table, without the rows that a platform has no runs for."""
-    names = {case.title: name for name, case in CASES.items()}
-
-    def cell(fault: str, figure: str, who: str, times: Sequence[float]) -> str:
-        errors = sum(values(records, RECOVERY, names[fault], who, RETURN_FAILED))
-        failed = f"; errors: {errors:.0f}" if errors and figure == AT_RETURN else ""
-        return f"{_median(times)} / {seconds(max(times))} ({len(times)}){failed}"
-
     rows = [
-        (fault, figure, cell(fault, figure, OURS, ours), cell(fault, figure, PATRONI, theirs))
-        for fault, figure, (ours, theirs) in headline_figures(records)
-        if ours and theirs
+        (fault, figure, *map(str, cells))
+        for fault, figure, cells in headline_figures(records)
+        if all(cell.times for cell in cells)
     ]
     return table(("fault", "median / maximum (runs)", OURS, PATRONI), rows)
 
