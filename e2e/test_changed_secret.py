@@ -14,10 +14,12 @@ from chaos.targets.kind import KindTarget
 from chaos.targets.target import MARK
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import pgpool_endpoints, query, wait_healthy
+from e2e.support.platform import pgpool_endpoints, primary, psql, query, wait_healthy
 from e2e.support.waiting import eventually
 
 SECRET = "kube-flask"
+INSTANCE_CREDENTIALS = "postgres-password", "repmgr-password", "peer-token"
+"""Credentials that only the PostgreSQL instances use, so changing them affects neither pgpool nor the tests."""
 SPECIAL_CHARACTERS = " :\\'\"%@/ż"
 PROPAGATED_S = 360
 """Timeout for a changed Secret to take effect.
@@ -38,10 +40,10 @@ def uids(target: KindTarget, workloads: Iterable[str]) -> set[str]:
 
 
 @contextmanager
-def changed(kubectl: Kubectl) -> Iterator[None]:
-    """Set random values for all keys. Restore the old values on exit."""
+def changed(kubectl: Kubectl, *keys: str) -> Iterator[None]:
+    """Set random values for these keys, or for all keys if none is given. Restore the old values on exit."""
     before = kubectl.get("secret", SECRET)["data"]
-    values = {key: f"{uuid.uuid4()}{SPECIAL_CHARACTERS}" for key in before}
+    values = {key: f"{uuid.uuid4()}{SPECIAL_CHARACTERS}" for key in keys or before}
     kubectl("patch", "secret", SECRET, "--patch", json.dumps({"stringData": values}))
     try:
         yield
@@ -55,6 +57,27 @@ def restart_instances(target: KindTarget, kubectl: Kubectl) -> None:
     kubectl("delete", "pod", *members(target), "--grace-period=1", "--wait=false")
     eventually(lambda: uids(target, ["postgres"]) & before, lambda left: not left, within=PROPAGATED_S)
     wait_healthy(target)
+
+
+def verifier(target: KindTarget, kubectl: Kubectl) -> str:
+    """Return the SCRAM verifier that PostgreSQL stores for the replication role."""
+    [known] = psql(
+        kubectl, primary(target).name, "SELECT rolpassword FROM pg_authid WHERE rolname = 'repmgr'"
+    )
+    return known
+
+
+def test_instances_elect_a_primary_after_restarting_with_new_credentials(
+    target: KindTarget, kubectl: Kubectl, measured: Measured
+) -> None:
+    known, began = [verifier(target, kubectl)], time.monotonic()
+    with changed(kubectl, *INSTANCE_CREDENTIALS):
+        restart_instances(target, kubectl)
+        measured("healthy_s", round(time.monotonic() - began, 1))
+        known.append(verifier(target, kubectl))
+    restart_instances(target, kubectl)
+    known.append(verifier(target, kubectl))
+    assert len(set(known)) == len(known), "the replication password did not change with the restart"
 
 
 def test_all_workloads_can_restart_at_once_after_the_secret_changes(

@@ -9,7 +9,7 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.platform import assert_no_primary, primary
 
-ALONE_S = 20
+ALONE_S = 30
 """How long a lone instance is watched: long enough for a wrong self-promotion to show."""
 FIRST, NEXT, LAST = 0, 1, 2
 

@@ -22,8 +22,6 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 NOTE = "pgpool.service_annotations.note"
 TIMEOUT_S = 600
 WAIT = "--wait", f"--timeout={TIMEOUT_S}s"
-ONE_HELM = pytest.mark.parametrize("release", [*helm.VERSIONS][:1], ids="helm{}".format, indirect=True)
-"""Marks tests of the chart and of kube-flask's commands, in which Helm does nothing that the other tests lack."""
 
 
 @dataclass
@@ -131,7 +129,6 @@ def test_an_installed_release_passes_its_test_and_leaves_the_namespace_alone(rel
     assert "the Helm release db manages" in " ".join((refused.stdout + refused.stderr).split())
 
 
-@ONE_HELM
 def test_helm_test_and_status_notice_a_deleted_service_and_an_upgrade_restores_it(release: Release) -> None:
     release.deployment("delete", "service/pgpool-rw")
     with ThreadPoolExecutor() as threads:
@@ -207,7 +204,6 @@ def test_volumes_grow_and_a_rollback_to_the_old_size_does_no_harm(release: Relea
     assert release.instances() == pods
 
 
-@ONE_HELM
 def test_an_upgrade_keeps_rotated_passwords(release: Release) -> None:
     settings, read = release.deployment.settings, ("get", "secret/kube-flask", "--output=jsonpath={.data}")
     before = release.deployment(*read)

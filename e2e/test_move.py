@@ -30,7 +30,7 @@ SOURCE_PASSWORD = "of: the superuser"
 COPY_STEPS = ("published", "slot created", "subscribed", "compared")
 UNCOMMITTED_STEP, COMMITTED_STEP = "source closed", "target opened"
 """A step on each side of the switch's commit point. ha/move/tests/test_move_with_servers.py kills after every one."""
-MIN_SWITCHES = 5
+MIN_SWITCHES = 20
 """The bound on the clients' wait is on a median, which a single switch cannot show."""
 CAN_LOG_IN = "SELECT rolcanlogin FROM pg_roles WHERE rolname = 'shop'"
 IS_READY = "{.items[0].status.containerStatuses[0].ready}"

@@ -21,7 +21,10 @@ CLIENTS, READS = 6, 5
 """The number of clients, and the number of reads after each write."""
 BY_STANDBYS = 0.8
 """The minimum share of reads that standbys must serve when there is no fault."""
-FAULTS = "pod-lost", pytest.param("primary-cut-from-one-standby", marks=MULTI_NODE)
+FAULTS = (
+    *("pod-lost", "standby-lost"),
+    *(pytest.param(name, marks=MULTI_NODE) for name in ("primary-cut-from-one-standby", "drain")),
+)
 RESPONSE_S = 25
 METRICS = re.compile(r'^todo_reads_total\{by="([^"]+)"\} (\S+)$', re.M)
 

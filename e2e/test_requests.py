@@ -1,6 +1,6 @@
 """No HTTP request fails during recovery: the application waits for the database and executes each request once.
 
-test_drain and test_failover check a drain and a lost pod with fewer clients, and run by default.
+test_drain and test_failover check the same with fewer clients, and run by default.
 """
 
 import time
@@ -16,13 +16,16 @@ from chaos.history import stream
 from chaos.run import recover
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
-from e2e.conftest import Measured, Recorded
+from e2e.conftest import MULTI_NODE, Measured, Recorded
 from e2e.support.http_writers import assert_all_served
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
 
-FAULTS = "pod-lost", "pgpool-lost", "postmaster-killed", "standby-lost"
+FAULTS = (
+    pytest.param("drain", marks=MULTI_NODE),
+    *("pod-lost", "pgpool-lost", "postmaster-killed", "standby-lost"),
+)
 PAGES = {"todos": 10.0, "todos-form": 10.0, "todos-read": 5.0}
 """Requests per second for JSON writers, form writers and readers. None of them retries.
 

@@ -6,13 +6,14 @@ import subprocess
 import threading
 import time
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
 
 from chaos.deadlines import DEADLINES
 from e2e.support.kubectl import since_now
-from e2e.support.sites import EARLIER, INSTANCES, SiteWriters, two_sites
+from e2e.support.sites import EARLIER, INSTANCES, Site, SiteWriters, two_sites
 from e2e.support.upgraded_deployment import DATABASE
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE
@@ -32,6 +33,7 @@ STEPS = (
     "the copy becomes the primary",
     "the copy becomes a standby",
 )
+SWITCH_WAL = "SELECT pg_switch_wal()"
 GROW = """CREATE TABLE {0} WITH (fillfactor = 10) AS SELECT g, repeat('x', 700) FROM generate_series(1, {1} * 128) g"""
 """Creates a table of that many MB. Each page has one row, so that it takes little WAL."""
 
@@ -155,6 +157,57 @@ def last_commit(done):
     )
 
 
+@pytest.mark.usefixtures("same_passwords")
+def test_a_running_site_retires_when_it_can_read_the_repository_again(sites, measured):
+    former, standby = sites.roles()
+    with SiteWriters(sites) as writers:
+        sites.repository.allow_only(standby.addresses())
+        writers.switches.append((time.monotonic(), standby.name))
+        assert sites.run("take-over", f"--at={standby.name}", "--yes").returncode == 0
+        writers.await_writes()
+        # As the manual says, a site that is cut off from the repository keeps accepting writes.
+        eventually(writers.overlaps, bool, within=DEADLINES.service)
+        sites.repository.allow_all()
+        allowed = time.monotonic()
+        former.await_phase("standby")
+    measured("retired after", round(max(op.completed for op in writers.overlaps()) - allowed, 1))
+    sites.await_copy()
+
+
+@pytest.mark.usefixtures("same_passwords")
+def test_a_rehearsed_restore_is_left_out_of_the_sites(sites):
+    """The copy has the active site's settings, as the manual on backups creates it."""
+    active, standby = sites.roles()
+    copy, lineage = (
+        Site(replace(active.deployment, namespace="again", out="again"), "", "", ""),
+        active.wait_for_backup(),
+    )
+    active.on_primary("CREATE TABLE origin (name text)")
+    try:
+        copy.install(*active.site_setting, f"restore.lineage={lineage}", "postgres.nodes=1")
+        assert copy.wait_for_backup() != lineage
+        copy.sql(
+            INSTANCES[0], "DROP TABLE IF EXISTS origin", "CREATE TABLE origin AS SELECT 'staging'", SWITCH_WAL
+        )
+        active.on_primary("INSERT INTO origin VALUES ('production')", SWITCH_WAL)
+        written = datetime.now(UTC)
+        eventually(
+            lambda: last_commit(sites.run("status")), lambda at: at > written, within=DEADLINES.healthy
+        )
+        done = sites.run("status")
+        assert done.returncode == 0
+        assert f"it is a copy, and not the site {active.name}" in done.stdout
+        done = sites.run("take-over", f"--at={standby.name}", "--yes")
+        assert done.returncode == 0
+        assert "IS ACTIVE AND HEALTHY" in done.stdout
+        assert standby.on_primary("TABLE origin") == ["production"]
+        active.await_phase("standby")
+        assert copy.sql(INSTANCES[0], "TABLE origin") == ["staging"]
+    finally:
+        copy.remove()
+    sites.await_copy()
+
+
 def test_a_takeover_needs_no_repository_and_the_former_site_retires_when_that_returns(sites):
     former, standby = sites.roles()
     sites.repository.allow_only([])
@@ -205,6 +258,19 @@ def test_the_standby_recovers_from_a_gap_in_the_archive(sites):
         standby.identities, lambda now: all(now) and not set(now) & set(before), within=2 * DEADLINES.healthy
     )
     assert_follows(sites)
+
+
+@pytest.mark.usefixtures("same_passwords")
+def test_a_switch_of_five_gigabytes_is_as_short(sites, measured):
+    active, standby = sites.roles()
+    active.on_primary(GROW.format("large", 5120))
+    eventually(standby.state, lambda state: not state["behind"], within=4 * DEADLINES.healthy)
+    with SiteWriters(sites) as writers:
+        downtimes = [switch(sites, writers, to) for to in (standby, active)]
+    active.on_primary("DROP TABLE large")
+    measured("write downtime", downtimes)
+    assert writers.findings(active) == writers.overlaps() == []
+    assert max(downtimes) < SWITCH_S
 
 
 @contextmanager

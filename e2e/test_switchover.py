@@ -40,6 +40,7 @@ from e2e.support.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
 from e2e.test_postgres_parameters import Apply, apply, parameter_values, pods, rolled_out  # noqa: F401  A fixture.
 
 SESSIONS = 200
+MIN_DRAINS = 20
 WAIT_S = 3.0
 """The latency limit for drains. Each drain has a slowest transaction, and their 95th percentile must meet the limit."""
 FINISHES_S, TOO_LONG_S = 5, 60
@@ -313,7 +314,7 @@ def test_the_documented_clients_get_no_error_in_a_drain(
     assert writers.failed() == []
     assert len({one.session for one in writers.attempts()}) == SESSIONS
     writers.logins(endpoints)
-    for number in range(1, pytestconfig.getoption("runs") + 1):
+    for number in range(1, max(MIN_DRAINS, pytestconfig.getoption("runs")) + 1):
         # Avoid nodes with a pooler: an evicted pooler closes its sessions, which the next test covers.
         move_primary(target, kubectl, with_pooler=False)
         began = time.monotonic()

@@ -11,7 +11,7 @@
 - experiment: soak
   promise: Up to three simultaneous random faults lose no acknowledged write.
 - promise: PgBouncer sessions survive a drain of the primary's node, unless their pooler pod is on it.
-  tests: ["e2e/test_switchover.py -m full -k documented_clients --runs 20"]
+  tests: ["e2e/test_switchover.py -m full -k documented_clients"]
   release: 0.12.0
   measured: "20 drains, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 22,553 transactions. Longest wait, median / p95: 0.8 / 1.1 s"
 - promise: PgBouncer sessions survive a switchover, and the PostgreSQL rollout for a changed parameter.

@@ -45,8 +45,9 @@ def test_every_checker_has_a_planted_violation() -> None:
     assert set().union(*PLANTS.values()) == set(CHECKERS)
 
 
-def test_a_verdict_is_valid_json() -> None:
-    events = good(rng := Random(1), 1)
+@given(RANDOMS)
+def test_a_verdict_is_valid_json(rng: Random) -> None:
+    events = good(rng, 1)
     next(plant for plant in PLANTS if "never_served" in plant.__name__)(rng, events)
     verdict = judge(events)
     said = json.loads(json.dumps(verdict.to_json(), allow_nan=False))

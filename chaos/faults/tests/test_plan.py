@@ -35,11 +35,11 @@ def test_the_plan_of_a_known_seed_never_changes() -> None:
     )
 
 
-@given(SEEDS, st.integers(1, 3))
-def test_a_plan_is_reproducible_bounded_ordered_and_without_conflicts(seed: int, at_once: int) -> None:
+@given(SEEDS, st.integers(0, 100), st.integers(1, 3))
+def test_a_plan_is_reproducible_bounded_ordered_and_without_conflicts(seed, number, at_once):
     assert 1 <= len(random_plan(seed, at_once=at_once)) <= at_once
-    plan = random_plan(seed, at_once)
-    assert plan == random_plan(seed, at_once)
+    plan = random_plan(seed, number)
+    assert plan == random_plan(seed, number)
     assert all(
         s.hold_s == 0 if KINDS[s.kind].heals_itself else HOLD_S[0] <= s.hold_s <= HOLD_S[1] for s in plan
     )

@@ -83,6 +83,11 @@ def test_untested_mutant_keeps_its_previous_result() -> None:
     assert merged(page, []) == merged(page, [failed(ASYNC, "no rollout")]) == page
 
 
+def test_row_takes_its_description_from_the_table():
+    page = merged("", [KILLED])
+    assert merged(page.replace(ASYNC.safety, "an older description"), []) == page
+
+
 def test_removed_mutant_loses_its_row() -> None:
     page = merged("", [KILLED]).replace("| async |", "| no-fence |")
     assert rows(merged(page, [])).keys() == MUTANTS.keys()

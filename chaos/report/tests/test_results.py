@@ -15,6 +15,7 @@ from chaos.report.results import (
     lines,
     met,
     result_of,
+    seconds,
     verdict_path,
 )
 from chaos.report.tests.results import LOST, measured, result
@@ -102,6 +103,11 @@ def test_malformed_results_file_is_reported(tmp_path: Path) -> None:
 def test_a_target_is_met_at_both_quantiles(values: list[float], reached: str) -> None:
     target = Objective(must=Quantiles(p50=4, p95=6), aim=Quantiles(p50=2, p95=3))
     assert met(target, Distribution.of(values)) == reached
+
+
+@pytest.mark.parametrize(("value", "expected"), [(3.26, "3.3 s"), (0.453, "0.45 s"), (math.inf, "never")])
+def test_seconds_are_formatted_with_two_digits(value: float, expected: str) -> None:
+    assert seconds(value) == expected
 
 
 def test_statistics_include_only_valid_runs() -> None:
