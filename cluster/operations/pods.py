@@ -137,6 +137,16 @@ class Pods:
 
         return self._poll(lambda: self._on_each_pod(components, check), lambda: None)
 
+    def wait_for_revoked_login(self, role: str) -> str:
+        """Wait until this role cannot log in at any instance. Return the names of the pods."""
+        logins = "SELECT rolname FROM pg_catalog.pg_roles WHERE rolcanlogin"
+        psql = "psql", "--no-psqlrc", "-At", "--username=postgres", "--dbname=repmgr", f"--command={logins}"
+
+        def check(pod: Any) -> str:
+            return f"{role} can still log in" if role in self._exec(pod, *psql).splitlines() else ""
+
+        return self._poll(lambda: self._on_each_pod(INSTANCES, check), lambda: None)
+
     def _poll(self, check: Callable[[], Mapping[str, str]], before_each: Callable[[], object]) -> str:
         shown = waiting = ""
         for _ in attempts(STEP_TIMEOUT_S, POLL_S):

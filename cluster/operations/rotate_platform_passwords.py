@@ -20,6 +20,8 @@ __all__ = ["KEYS", "STAGES", "PlatformRotation", "changes"]
 
 KEYS = ("postgres-password", "repmgr-password", "monitor-password", "pcp-password", *rotation_keys.TOKENS)
 INTERNAL, TODO = ("repmgr", "monitor"), "todo"
+LOOKUP_TWIN = rotation_keys.twin("kube_flask.lookup")
+"""PgBouncer's login during a rotation. The primary drops it one check after the other twins."""
 BEFORE, TWINS, CHANGED, AFTER, DONE = STAGES = ("before", "twins", "twins-changed", "after", "")
 TITLES = {
     BEFORE: "create temporary twins of the internal roles",
@@ -153,6 +155,8 @@ class PlatformRotation:
         elif stage == AFTER:
             pods.terminate_sessions(*map(rotation_keys.twin, rotation_keys.TWINNED))
             pods.wait_for_all(ALL, {"do": "settle"})
+        elif stage == DONE:
+            pods.wait_for_revoked_login(LOOKUP_TWIN)
 
 
 def _mounts(pod: Any, key: str) -> bool:

@@ -19,6 +19,7 @@ from cluster.operations.pods import encoded
 from cluster.shell import StepFailed
 from ha.base import twin_logins
 from ha.commands.rotation import REQUESTS
+from ha.databases.pgbouncer_auth_query import LOOKUP_ROLES
 from synth.constructs import pod as kube
 from synth.constructs import rotation_keys
 
@@ -80,6 +81,8 @@ class Cluster:
                 return json.dumps({"items": [pod]})
             case ["get", _, name, *_]:
                 return json.dumps(self.objects[name]) if name in self.objects else ""
+            case ["exec", *program] if "psql" in program:
+                return self.waits.get("psql", "")
             case ["exec", *_, file] if payload is None:
                 return self.values("mine").get(file.removeprefix(f"{kube.SECRETS_DIR}/"), "")
             case ["exec", *_]:
@@ -105,6 +108,12 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr(subprocess, "run", found.run)
     monkeypatch.setattr(pods, "STEP_TIMEOUT_S", 0)
     return found
+
+
+@pytest.mark.parametrize(("login", "exit_code"), [(LOOKUP_ROLES["monitor.twin"], 1), ("mine.twin", 0)])
+def test_a_rotation_succeeds_only_once_the_lookup_twin_cannot_log_in(cluster, login, exit_code):
+    cluster.waits["psql"] = f"postgres\n{login}"
+    assert cluster.rotate() == exit_code
 
 
 def login(values: dict[str, str], role: str) -> tuple[str, str]:
