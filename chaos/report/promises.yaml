@@ -24,9 +24,9 @@
   measured: "40 transactions/s. Pod killed, four runs: 2 to 4 errors, longest wait 1.1 s. Node cut off, one run: 25 errors, 2.9 s"
 - promise: Two pooler pods hold 5,000 PgBouncer clients, 50 of them active.
   tests: ["e2e/test_many_clients.py -m full"]
-  release: 0.12.0
-  measured: "14 MB per PgBouncer (12 MB idle)"
+  release: 0.15.0
+  measured: "15 MB per PgBouncer (12 MB idle)"
 - promise: PostgreSQL's regression and isolation tests pass through the poolers.
   tests: ["e2e/test_regression.py -m full"]
-  release: 0.12.0
-  measured: "On 5432: 228 of 229 and 128 of 128 (one needs a locale alias). On 6432, tests without session state: 69 of 70 and 82 of 82 (one needs login triggers)"
+  release: 0.15.0
+  measured: "On 5432: 228 of 229 and 128 of 128 (one needs a locale alias). On 6432, tests without session state: 68 of 70 and 82 of 82 (another needs login triggers)"
