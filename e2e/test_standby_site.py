@@ -117,8 +117,7 @@ def test_a_takeover_keeps_all_up_to_the_printed_time_and_the_rest_is_recoverable
     lost, standby = sites.roles()
     lineage, offset = lost.wait_for_backup(), time.time() - time.monotonic()
     with SiteWriters(sites) as writers:
-        began = datetime.now(UTC)
-        eventually(lambda: last_commit(sites.run("status")), lambda at: at > began, within=DEADLINES.healthy)
+        await_replay(sites)
         sites.repository.allow_only(standby.addresses())
         writers.await_writes()
         # The replacements of these pods have new addresses, so they are cut off from the repository too.
@@ -151,6 +150,12 @@ def test_a_takeover_keeps_all_up_to_the_printed_time_and_the_rest_is_recoverable
     assert took_s < TAKEOVER_S
 
 
+def await_replay(sites):
+    """Wait until the standby site has every commit up to now, such as the one that created the writers' table."""
+    now = datetime.now(UTC)
+    eventually(lambda: last_commit(sites.run("status")), lambda at: at > now, within=DEADLINES.healthy)
+
+
 def last_commit(done):
     return datetime.fromisoformat(re.search(r"(?:after|up to) ([-\d]+ [:\d]+) UTC", done.stdout)[1]).replace(
         tzinfo=UTC
@@ -161,6 +166,7 @@ def last_commit(done):
 def test_a_running_site_retires_when_it_can_read_the_repository_again(sites, measured):
     former, standby = sites.roles()
     with SiteWriters(sites) as writers:
+        await_replay(sites)
         sites.repository.allow_only(standby.addresses())
         writers.switches.append((time.monotonic(), standby.name))
         assert sites.run("take-over", f"--at={standby.name}", "--yes").returncode == 0
@@ -190,10 +196,7 @@ def test_a_rehearsed_restore_is_left_out_of_the_sites(sites):
             INSTANCES[0], "DROP TABLE IF EXISTS origin", "CREATE TABLE origin AS SELECT 'staging'", SWITCH_WAL
         )
         active.on_primary("INSERT INTO origin VALUES ('production')", SWITCH_WAL)
-        written = datetime.now(UTC)
-        eventually(
-            lambda: last_commit(sites.run("status")), lambda at: at > written, within=DEADLINES.healthy
-        )
+        await_replay(sites)
         done = sites.run("status")
         assert done.returncode == 0
         assert f"it is a copy, and not the site {active.name}" in done.stdout
