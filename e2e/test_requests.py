@@ -1,6 +1,6 @@
 """No HTTP request fails during recovery: the application waits for the database and executes each request once.
 
-test_drain and test_failover check the same with fewer clients, and run by default.
+test_drain and test_failover check a drain and a lost pod with fewer clients, and run by default.
 """
 
 import time
