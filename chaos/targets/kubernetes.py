@@ -179,10 +179,12 @@ class Snapshot:
         standbys = [member.name for member in self.members if member.role == "standby"]
         streaming = [member.name for member in self.members if member.role == "standby" and member.streaming]
         names = [member.name for member in self.members]
+        others = [name for name in names if name not in primaries]
         roles = {
             "primary": primaries if len(primaries) == 1 else [],
             "standby": standbys[:1],
-            "other-standby": standbys[1:2],
+            # The last standby keeps this role while the first is down, so that faults on both can overlap.
+            "other-standby": standbys[1:2] or [name for name in others[1:][-1:] if name in standbys],
             # The likely next primary: among standbys at the same WAL position, repmgr prefers the lowest node ID.
             "candidate": streaming[:1],
             "standbys": standbys,

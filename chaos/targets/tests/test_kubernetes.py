@@ -114,6 +114,16 @@ def test_primary_does_not_resolve_during_split_brain() -> None:
         both.named("primary")
 
 
+@pytest.mark.parametrize(
+    "roles", ["silent primary standby", "silent silent standby", "silent standby primary"]
+)
+def test_the_other_standby_keeps_its_role_while_the_first_is_down(roles):
+    servers = [Server(role, role) for role in roles.split()]
+    assert Snapshot(servers, {}, {}, NODES).named("other-standby") == ["standby"]
+    with pytest.raises(TargetError, match="No instance is 'other-standby' now"):
+        Snapshot(servers[::-1], {}, {}, NODES).named("other-standby")
+
+
 def test_any_resolves_to_a_random_instance() -> None:
     assert {name for _ in range(99) for name in aim(SEEN, "member", "any")} == {s.name for s in SEEN.members}
 
