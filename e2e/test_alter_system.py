@@ -33,16 +33,18 @@ def test_alter_system_on_the_primary_survives_a_switchover(
     old = primary(target)
     members = target.facts().members
     [usual] = show(kubectl, old.name, "work_mem")
-    [sync_names] = psql(kubectl, old.name, "SELECT md5(current_setting('synchronous_standby_names'))")
+    sync_names = show(kubectl, old.name, "synchronous_standby_names")
     with recorded("two-failovers") as live:
         psql(kubectl, old.name, "ALTER SYSTEM SET work_mem = '33MB'")
         psql(kubectl, old.name, "ALTER SYSTEM SET synchronous_standby_names = ''", RELOAD)
         kubectl("exec", old.name, "--container=postgres", "--", "ha", "switchover")
         new = wait_new_primary(target, old)
         assert show(kubectl, new.name, "work_mem") == ["33MB"]
+        assert show(kubectl, new.name, "synchronous_standby_names") == sync_names
+        # `ha switchover` returns before the former primary has restarted as a standby.
+        assert live.wait_healthy() == []
         for instance in members:
-            [now] = psql(kubectl, instance, "SELECT md5(current_setting('synchronous_standby_names'))")
-            assert now == sync_names
+            assert show(kubectl, instance, "synchronous_standby_names") == sync_names
         psql(kubectl, new.name, "ALTER SYSTEM RESET work_mem")
         psql(kubectl, new.name, "ALTER SYSTEM RESET synchronous_standby_names", RELOAD)
         live.wait_steady(DEADLINES.served)
