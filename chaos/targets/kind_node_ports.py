@@ -65,6 +65,9 @@ class NodePorts:
 
         After its node was killed, a pod returns with the same name and a new IP, and another pod may get the old IP. So
         a port is updated whenever its pod's IP changes. Pods beyond POOLS_MAX get no port.
+
+        The port of a deleted pod loses its endpoint, as in a Service with a selector, so that clients are refused at
+        once and do not wait for their timeout.
         """
         addresses = {pod.name: pod.ip for pod in self._kube.pods("pgpool") if pod.ip}
         with self._lock:
@@ -77,10 +80,21 @@ class NodePorts:
                 if port and self._ip_by_port.get(port) != ip:
                     self._apply_service(f"chaos-pool-{port - POOL_PORT}", port, ip=ip)
                     self._ip_by_port[port] = ip
+            for port in self._ip_by_port.keys() - self.pools.values():
+                self._apply_service(
+                    f"chaos-pool-{port - POOL_PORT}", port, ip=self._ip_by_port[port], ready=False
+                )
+                del self._ip_by_port[port]
             return dict(self.pools)
 
     def _apply_service(
-        self, name: str, port: int, selector: Mapping[str, str] | None = None, ip: str = ""
+        self,
+        name: str,
+        port: int,
+        selector: Mapping[str, str] | None = None,
+        ip: str = "",
+        ready: bool = True,
     ) -> None:
         values = {"name": name, "port": port, "pooled": pooled_port(port), "selector": selector, "ip": ip}
-        self._kube.apply(*load_all_yaml(PORT.read_text(), values | {"labels": LABELS, "manager": MANAGER}))
+        values |= {"ready": ready, "labels": LABELS, "manager": MANAGER}
+        self._kube.apply(*load_all_yaml(PORT.read_text(), values))

@@ -30,7 +30,9 @@ class Cluster:
     def apply(self, *objects: object) -> None:
         for one in objects:
             if isinstance(one, EndpointSlice) and one.metadata and one.metadata.name and one.endpoints:
-                self.node_ports[one.metadata.name] = one.endpoints[0].addresses
+                self.node_ports[one.metadata.name] = [
+                    end.addresses[0] for end in one.endpoints if end.conditions.ready
+                ]
             if isinstance(one, Service) and one.spec:
                 self.ports += [(port.nodePort, port.port) for port in one.spec.ports or []]
 
@@ -71,6 +73,13 @@ def test_port_follows_its_pod_to_a_new_ip() -> None:
     node_ports = FakePorts()
     assert node_ports.to("a") == node_ports.to("a", ip="10.0.0.9")
     assert node_ports.cluster.node_ports == {"chaos-pool-0": ["10.0.0.9"]}
+
+
+def test_port_of_a_deleted_pod_has_no_endpoint() -> None:
+    node_ports = FakePorts()
+    node_ports.to("a", "b")
+    node_ports.to("b")
+    assert node_ports.cluster.node_ports == {"chaos-pool-0": [], "chaos-pool-1": ["10.0.0.1"]}
 
 
 def test_every_pooler_has_a_second_port_for_pgbouncer() -> None:
