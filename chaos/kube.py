@@ -214,6 +214,18 @@ class Kube:
             with _api_errors(f"apply {type(item).__name__.lower()} {item.metadata.name}"):
                 self._client.apply(item, force=True)
 
+    def delete_service(self, name: str) -> None:
+        """Delete a Service, if it exists."""
+        with _api_errors(f"delete service {name}"):
+            self._delete_if_present(Service, name)
+
+    def _delete_if_present(self, kind: Any, name: str) -> None:
+        try:
+            self._client.delete(kind, name)
+        except ApiError as error:
+            if error.status.code != MISSING:
+                raise
+
     def delete_labelled(self, labels: Mapping[str, str]) -> list[str]:
         """Delete the Services, EndpointSlices and pods that carry all labels; return their names."""
         gone = []
@@ -222,11 +234,7 @@ class Kube:
             with _api_errors(f"delete the {kind.__name__}s of {labels}"):
                 for item in list(self._client.list(kind, labels=dict(labels))):
                     gone.append(str(item.metadata.name))
-                    try:
-                        self._client.delete(kind, gone[-1])
-                    except ApiError as error:
-                        if error.status.code != MISSING:
-                            raise
+                    self._delete_if_present(kind, gone[-1])
         return gone
 
     def log(self, pod: str, last_s: float, most: int) -> list[str]:

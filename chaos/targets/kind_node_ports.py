@@ -33,6 +33,10 @@ def pooled_port(pool_port: int) -> int:
     return pool_port + POOLS_MAX
 
 
+def _pool_service(pool_port: int) -> str:
+    return f"chaos-pool-{pool_port - POOL_PORT}"
+
+
 def addresses(host: str, members: Sequence[str], todo_port: int = TODO_PORT) -> Addresses:
     """Return the NodePort addresses of the instances, pgpool and the demo application on this host."""
     direct = {member: Endpoint(host, member_port(member)) for member in members}
@@ -66,8 +70,8 @@ class NodePorts:
         After its node was killed, a pod returns with the same name and a new IP, and another pod may get the old IP. So
         a port is updated whenever its pod's IP changes. Pods beyond POOLS_MAX get no port.
 
-        The port of a deleted pod loses its endpoint, as in a Service with a selector, so that clients are refused at
-        once and do not wait for their timeout.
+        The Service of a deleted pod is deleted too, so that clients are refused at once and try the next pod. Removing
+        only its endpoint would not do: kube-proxy then refuses by ICMP, which the kernel limits to one reply a second.
         """
         addresses = {pod.name: pod.ip for pod in self._kube.pods("pgpool") if pod.ip}
         with self._lock:
@@ -78,23 +82,15 @@ class NodePorts:
                     self.pools[name] = self._free.popleft()
                 port = self.pools.get(name)
                 if port and self._ip_by_port.get(port) != ip:
-                    self._apply_service(f"chaos-pool-{port - POOL_PORT}", port, ip=ip)
+                    self._apply_service(_pool_service(port), port, ip=ip)
                     self._ip_by_port[port] = ip
             for port in self._ip_by_port.keys() - self.pools.values():
-                self._apply_service(
-                    f"chaos-pool-{port - POOL_PORT}", port, ip=self._ip_by_port[port], ready=False
-                )
+                self._kube.delete_service(_pool_service(port))
                 del self._ip_by_port[port]
             return dict(self.pools)
 
     def _apply_service(
-        self,
-        name: str,
-        port: int,
-        selector: Mapping[str, str] | None = None,
-        ip: str = "",
-        ready: bool = True,
+        self, name: str, port: int, selector: Mapping[str, str] | None = None, ip: str = ""
     ) -> None:
         values = {"name": name, "port": port, "pooled": pooled_port(port), "selector": selector, "ip": ip}
-        values |= {"ready": ready, "labels": LABELS, "manager": MANAGER}
-        self._kube.apply(*load_all_yaml(PORT.read_text(), values))
+        self._kube.apply(*load_all_yaml(PORT.read_text(), values | {"labels": LABELS, "manager": MANAGER}))

@@ -27,12 +27,13 @@ class Cluster:
             for name, ip in self.addresses.items()
         ]
 
+    def delete_service(self, name: str) -> None:
+        del self.node_ports[name]
+
     def apply(self, *objects: object) -> None:
         for one in objects:
             if isinstance(one, EndpointSlice) and one.metadata and one.metadata.name and one.endpoints:
-                self.node_ports[one.metadata.name] = [
-                    end.addresses[0] for end in one.endpoints if end.conditions.ready
-                ]
+                self.node_ports[one.metadata.name] = one.endpoints[0].addresses
             if isinstance(one, Service) and one.spec:
                 self.ports += [(port.nodePort, port.port) for port in one.spec.ports or []]
 
@@ -75,11 +76,11 @@ def test_port_follows_its_pod_to_a_new_ip() -> None:
     assert node_ports.cluster.node_ports == {"chaos-pool-0": ["10.0.0.9"]}
 
 
-def test_port_of_a_deleted_pod_has_no_endpoint() -> None:
+def test_only_the_port_of_a_deleted_pod_is_closed() -> None:
     node_ports = FakePorts()
     node_ports.to("a", "b")
     node_ports.to("b")
-    assert node_ports.cluster.node_ports == {"chaos-pool-0": [], "chaos-pool-1": ["10.0.0.1"]}
+    assert node_ports.cluster.node_ports == {"chaos-pool-1": ["10.0.0.1"]}
 
 
 def test_every_pooler_has_a_second_port_for_pgbouncer() -> None:
