@@ -273,7 +273,9 @@ def assert_only_new_credentials_work(target: KindTarget, kubectl: Kubectl, forme
     assert present.keys() == former.keys()
     assert sorted(key for key in former if former[key] != present[key]) == sorted([*KEYS, "todo-password"])
     twins = "SELECT rolname FROM pg_roles WHERE rolname LIKE '%.twin'"
-    of_dropped_roles = "SELECT application_name FROM pg_stat_activity WHERE usesysid > 0 AND usename IS NULL"
+    of_dropped_roles = (
+        "SELECT pid, application_name FROM pg_stat_activity WHERE usesysid > 0 AND usename IS NULL"
+    )
     for instance in target.access.clients.members:
         assert psql(kubectl, instance, twins, of_dropped_roles) == []
     servers, pools = list(target.access.clients.direct), pgpool_endpoints(target)

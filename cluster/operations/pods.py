@@ -27,6 +27,7 @@ HELPER = "ha.commands.rotation"
 """The module that handles a request inside a pod. It prints what the pod is still waiting for, or nothing."""
 OLDER_RELEASE = re.compile(rf"No module named {HELPER}|KeyError: '(answers|\w+_follows)'")
 """Matches the errors of a pod whose release is too old to have the HELPER module or to know a request."""
+NO_POD = "there is no such pod"
 KUBECTL_TIMEOUT_S, POLL_S = 45.0, 2.0
 STEP_TIMEOUT_S = 300.0
 """Timeout for a step, sized for the worst case.
@@ -145,7 +146,7 @@ class Pods:
         def check(pod: Any) -> str:
             return f"{role} can still log in" if role in self._exec(pod, *psql).splitlines() else ""
 
-        return self._poll(lambda: self._on_each_pod(INSTANCES, check), lambda: None)
+        return self._poll(lambda: self._on_each_pod(INSTANCES, check) or {INSTANCES[0]: NO_POD}, lambda: None)
 
     def _poll(self, check: Callable[[], Mapping[str, str]], before_each: Callable[[], object]) -> str:
         shown = waiting = ""
@@ -171,7 +172,7 @@ class Pods:
         # Run at the lowest priority, so that starting Python does not take CPU from the HA agent in the same container.
         program = "nice", "-n19", "/opt/kube-flask/bin/python3", "-m", HELPER
         replies = self._on_each_pod(components, lambda pod: self._exec(pod, *program, payload=request))
-        return replies or {components[0]: "there is no such pod"}
+        return replies or {components[0]: NO_POD}
 
     def active(self, components: Sequence[str]) -> list[Any]:
         """Return the pods of these components that have not terminated."""

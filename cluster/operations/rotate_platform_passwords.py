@@ -30,6 +30,11 @@ TITLES = {
     AFTER: "switch the components back",
     DONE: "remove the twin roles and revoke the old tokens",
 }
+LAST_STAGE_ADVICE = (
+    "kube-flask status; the new values are in effect, and the agents drop the twin roles once they are healthy. "
+    "Another rotation would change all values again"
+)
+"""The last stage removes its own key from the Secret, so a second run cannot resume it."""
 
 
 def changes(stage: str, values: Mapping[str, str], roles: Mapping[str, Any]) -> dict[str, str | None]:
@@ -91,8 +96,13 @@ class PlatformRotation:
             self._begin(pods, stage)
             if stage == CHANGED:
                 self._await_passwords(pods)
-            updated = self._await_pods(pods, stage)
-            self._end(pods, stage)
+            try:
+                updated = self._await_pods(pods, stage)
+                self._end(pods, stage)
+            except StepFailed as failure:
+                if stage == DONE:
+                    failure.advice = LAST_STAGE_ADVICE
+                raise
             return updated
 
         return do
@@ -153,7 +163,7 @@ class PlatformRotation:
             for role in self.roles:
                 pods.terminate_sessions(role)
         elif stage == AFTER:
-            pods.terminate_sessions(*map(rotation_keys.twin, rotation_keys.TWINNED))
+            pods.terminate_sessions(*map(rotation_keys.twin, rotation_keys.TWINNED), LOOKUP_TWIN)
             pods.wait_for_all(ALL, {"do": "settle"})
         elif stage == DONE:
             pods.wait_for_revoked_login(LOOKUP_TWIN)
