@@ -75,6 +75,14 @@ def test_an_idle_standby_makes_at_most_one_request_a_second(sites, measured):
     assert 0 < rate <= 1
 
 
+def test_only_the_active_site_rotates_its_passwords(sites):
+    active, standby = sites.roles()
+    refused, done = standby.deployment.rotate(), active.deployment.rotate()
+    assert (refused.returncode, done.returncode) == (1, 0), (refused, done)
+    assert "a standby site cannot change roles" in refused.stdout + refused.stderr
+    sites.await_copy()
+
+
 def test_a_switch_is_refused_until_the_passwords_are_copied(sites):
     sites.await_copy()
     for command in (["status"], ["switch", "--to=west"]):

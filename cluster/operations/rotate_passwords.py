@@ -17,9 +17,10 @@ from typing import Any
 
 from rich.console import Console
 
-from cluster.operations.installation import Installation, find
+from cluster.operations.installation import STATEFUL_SET, Installation, find
 from cluster.operations.pods import ALL, INSTANCES, POOLERS, Pods, Secret, Task, encoded
 from cluster.operations.rotate_platform_passwords import PlatformRotation
+from cluster.operations.status import is_standby_site
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from cluster.steps import Step, run_steps
@@ -95,10 +96,7 @@ def rotate(
     if servers is None or config is None:
         raise StepFailed(f"kube-flask is not installed in {installation}")
     roles = json.loads(config["data"].get("databases.json", "{}")).get("roles", {})
-    if role is not None and "move" in json.loads(config["data"].get("ha.json", "{}")):
-        raise StepFailed(
-            "the source of a move would keep the old password; remove `move` from the settings first"
-        )
+    _require_possible(pods, json.loads(config["data"].get("ha.json", "{}")), role)
     if role is None:
         tasks, message = _plan_internal(pods, _mounted_secret(servers), roles)
     else:
@@ -108,6 +106,21 @@ def rotate(
         return 1
     console.print(typed(message), markup=False, soft_wrap=True)
     return 0
+
+
+def _require_possible(pods: Pods, agent_settings: Mapping[str, Any], role: str | None) -> None:
+    if role is not None and "move" in agent_settings:
+        raise StepFailed(
+            "the source of a move would keep the old password; remove `move` from the settings first"
+        )
+    kubectl = pods.installation.kubectl(pods.shell, log_output=False)
+    if "site" in agent_settings and is_standby_site(kubectl, pods.installation.selector(STATEFUL_SET)):
+        remedy = (
+            "rotate at the active site, and then run `kube-flask site copy-passwords`"
+            if role
+            else "rotate its internal passwords after `kube-flask site switch`"
+        )
+        raise StepFailed(f"a standby site cannot change roles; {remedy}")
 
 
 def _step(installation: Installation, name: str, title: str, do: Callable[[Pods], str]) -> Step:

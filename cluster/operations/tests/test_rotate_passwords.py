@@ -114,6 +114,17 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
 def test_a_rotation_succeeds_only_once_the_lookup_twin_cannot_log_in(cluster, login, exit_code):
     cluster.waits["psql"] = f"postgres\n{login}"
     assert cluster.rotate() == exit_code
+    assert "same command" not in cluster.output.getvalue()
+
+
+@pytest.mark.parametrize("role", [None, "shop"])
+def test_only_the_active_site_rotates(cluster, role, monkeypatch):
+    cluster.objects["ha"]["data"]["ha.json"], is_standby = '{"site": {}}', iter([True, False])
+    monkeypatch.setattr(rotate_passwords, "is_standby_site", lambda *_: next(is_standby))
+    with pytest.raises(StepFailed, match="standby site"):
+        cluster.rotate(role)
+    assert cluster.done == []
+    assert cluster.rotate(role) == 0
 
 
 def login(values: dict[str, str], role: str) -> tuple[str, str]:
