@@ -102,11 +102,12 @@ def answered_by(kubectl: Kubectl) -> Counter[str]:
     return found
 
 
+@pytest.mark.parametrize("wanted", [5_000, pytest.param(100_000, marks=pytest.mark.full)])
 def test_reads_are_fresh_and_mostly_served_by_standbys(
-    target: KindTarget, kubectl: Kubectl, measured: Measured
+    target: KindTarget, kubectl: Kubectl, measured: Measured, wanted: int
 ) -> None:
     before, began = answered_by(kubectl), time.monotonic()
-    workload = Workload(target, 5_000)
+    workload = Workload(target, wanted)
     workload.start()
     workload.wait()
     counts = answered_by(kubectl) - before
