@@ -5,7 +5,6 @@ The tests share one source and one small deployment, and each begins a new move 
 
 import statistics
 import subprocess
-import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -20,6 +19,7 @@ from e2e.clients.declared import namespace
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.move import NAMESPACE, PAGE, WEB, Migration
+from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
@@ -119,10 +119,9 @@ def test_an_application_moves_without_an_error(migration: Migration, measured: M
 
 
 def test_a_password_rotation_is_refused(migration: Migration, settings: Settings) -> None:
-    where = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}", f"--namespace={NAMESPACE}"
-    command = sys.executable, "-m", "cluster", "rotate", "--role=shop", *where
-    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINES.healthy, check=False)
-    assert (done.returncode, "remove `move`" in done.stdout + done.stderr) == (1, True), done
+    deployment = OtherDeployment(settings, migration.kubectl, migration.folder, NAMESPACE)
+    for done in (deployment.rotate(), deployment.rotate("--role=shop")):
+        assert (done.returncode, "remove `move`" in done.stdout + done.stderr) == (1, True), done
 
 
 def test_stop_leaves_the_application_on_the_source(migration: Migration) -> None:

@@ -68,6 +68,13 @@ class Pods:
     installation: Installation
     shell: Shell
 
+    @property
+    def status_command(self) -> str:
+        """The command with which the user checks this installation's health."""
+        return (
+            f"{self.installation.kubectl_command} exec {self.installation.named('postgres-0')} -- ha status"
+        )
+
     def kubectl(self, *arguments: str, payload: Any = None) -> str:
         """Run kubectl with `payload` as JSON on its standard input, and return its output."""
         kubectl = self.installation.kubectl(self.shell, log_output=False)
@@ -160,11 +167,9 @@ class Pods:
                 raise StepFailed("some pods run an older release", "upgrade kube-flask first")
             if waiting != shown:
                 self.shell.say(shown := waiting)
-        first = self.installation.named("postgres-0")
-        status = f"kubectl -n {self.installation.namespace} exec {first} -- ha status"
         raise StepFailed(
             f"timed out after {STEP_TIMEOUT_S / 60:.0f} min: {waiting}",
-            f"{status}; when it reports healthy, run the same command again",
+            f"{self.status_command}; when it reports healthy, run the same command again",
         )
 
     def send(self, components: Sequence[str], request: Mapping[str, Any]) -> dict[str, str]:

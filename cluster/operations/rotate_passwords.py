@@ -20,7 +20,7 @@ from rich.console import Console
 from cluster.operations.installation import STATEFUL_SET, Installation, find
 from cluster.operations.pods import ALL, INSTANCES, POOLERS, Pods, Secret, Task, encoded
 from cluster.operations.rotate_platform_passwords import PlatformRotation
-from cluster.operations.status import is_standby_site
+from cluster.operations.status import site_phase
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from cluster.steps import Step, run_steps
@@ -109,18 +109,24 @@ def rotate(
 
 
 def _require_possible(pods: Pods, agent_settings: Mapping[str, Any], role: str | None) -> None:
-    if role is not None and "move" in agent_settings:
-        raise StepFailed(
-            "the source of a move would keep the old password; remove `move` from the settings first"
-        )
+    if "move" in agent_settings:
+        # The source would keep a role's old password. And PgBouncer's auth file has the moving roles' passwords, so the
+        # pooler pods never report that it matches the Secret.
+        raise StepFailed("passwords cannot be rotated during a move; remove `move` from the settings first")
+    if "site" not in agent_settings:
+        return
     kubectl = pods.installation.kubectl(pods.shell, log_output=False)
-    if "site" in agent_settings and is_standby_site(kubectl, pods.installation.selector(STATEFUL_SET)):
+    phase = site_phase(kubectl, pods.installation.selector(STATEFUL_SET))
+    if phase == "standby":
         remedy = (
-            "rotate at the active site, and then run `kube-flask site copy-passwords`"
+            "rotate at the active site, and then copy its passwords to this site"
             if role
-            else "rotate its internal passwords after `kube-flask site switch`"
+            else "rotate its internal passwords after a switch to it"
         )
-        raise StepFailed(f"a standby site cannot change roles; {remedy}")
+        raise StepFailed(f"a standby site cannot change roles; {remedy} (`kube-flask site --help`)")
+    if phase not in ("active", ""):
+        state = f"is {phase}" if phase else "does not report its phase"
+        raise StepFailed(f"the site {state}; rotate when `{pods.status_command}` shows that it is active")
 
 
 def _step(installation: Installation, name: str, title: str, do: Callable[[Pods], str]) -> Step:

@@ -31,10 +31,14 @@ TITLES = {
     DONE: "remove the twin roles and revoke the old tokens",
 }
 LAST_STAGE_ADVICE = (
-    "kube-flask status; the new values are in effect, and the agents drop the twin roles once they are healthy. "
+    "the new values are in effect, and the agents drop the twin roles once they are healthy. "
     "Another rotation would change all values again"
 )
 """The last stage removes its own key from the Secret, so a second run cannot resume it."""
+
+
+def _changed_keys(roles: Mapping[str, Any]) -> tuple[str, ...]:
+    return (*KEYS, f"{TODO}-password") if TODO in roles else KEYS
 
 
 def changes(stage: str, values: Mapping[str, str], roles: Mapping[str, Any]) -> dict[str, str | None]:
@@ -43,7 +47,7 @@ def changes(stage: str, values: Mapping[str, str], roles: Mapping[str, Any]) -> 
     if stage == BEFORE:
         new |= {key: new_password() for key in rotation_keys.keys((*INTERNAL, *roles))}
     elif stage == CHANGED:
-        new |= {key: new_password() for key in (*KEYS, *([f"{TODO}-password"] if TODO in roles else []))}
+        new |= {key: new_password() for key in _changed_keys(roles)}
         for token in rotation_keys.TOKENS:
             new |= {token: values[rotation_keys.other(token)], rotation_keys.other(token): values[token]}
     elif stage == DONE:
@@ -89,9 +93,11 @@ class PlatformRotation:
             what = f"the Secret {self.secret} has the key {rotation_keys.STAGE}, but no valid rotation is in progress"
             raise StepFailed(f"{what}; remove that key and start again")
         left = STAGES[STAGES.index(now) :] if now else STAGES
-        return [(stage or "done", TITLES[stage], self._task(stage)) for stage in left]
+        # A run that resumes after the change does not know the old values.
+        old = {} if now in (CHANGED, AFTER) else values
+        return [(stage or "done", TITLES[stage], self._task(stage, old)) for stage in left]
 
-    def _task(self, stage: str) -> Callable[[Pods], str]:
+    def _task(self, stage: str, old: Mapping[str, str]) -> Callable[[Pods], str]:
         def do(pods: Pods) -> str:
             self._begin(pods, stage)
             if stage == CHANGED:
@@ -101,11 +107,22 @@ class PlatformRotation:
                 self._end(pods, stage)
             except StepFailed as failure:
                 if stage == DONE:
-                    failure.advice = LAST_STAGE_ADVICE
+                    failure.advice = f"{pods.status_command}; {LAST_STAGE_ADVICE}"
                 raise
+            if stage == DONE:
+                self._require_changed(pods, old)
             return updated
 
         return do
+
+    def _require_changed(self, pods: Pods, old: Mapping[str, str]) -> None:
+        """Fail if the Secret has old values again. Argo CD, Flux and Helm restore them without owning the Secret."""
+        values = pods.writable_secret(self.secret).values
+        if same := [key for key in _changed_keys(self.roles) if key in old and values.get(key) == old[key]]:
+            raise StepFailed(
+                f"another client has restored the old {', '.join(same)} in the Secret {self.secret}",
+                "change the values where that Secret is defined, such as in Git",
+            )
 
     def _begin(self, pods: Pods, stage: str) -> None:
         secret = pods.writable_secret(self.secret)

@@ -21,6 +21,7 @@ __all__ = [
     "paragraph",
     "problems",
     "show",
+    "site_phase",
     "site_state",
     "start_problems",
 ]
@@ -71,9 +72,14 @@ def start_problems(installation: Installation, shell: Shell) -> list[Problem]:
 
 def is_standby_site(kubectl: Kubectl, selector: str) -> bool:
     """Return whether the selected pods are a standby site, whose poolers and applications are never ready."""
+    return site_phase(kubectl, selector) == "standby"
+
+
+def site_phase(kubectl: Kubectl, selector: str) -> str | None:
+    """Return the phase of the selected pods' site, which is "" for a restored copy, or None if no pod reports one."""
     # `ha site` fails without the setting `site`, and in releases that have no sites.
     output, has_site = _ha(kubectl, selector, "site", "status")
-    return has_site and site_state(output).get("phase") == "standby"
+    return site_state(output).get("phase") if has_site else None
 
 
 def site_state(output: str) -> dict[str, Any]:

@@ -69,9 +69,9 @@ class OtherDeployment:
         """Run `kube-flask status` with the options for any cluster."""
         return self._kube_flask("status", f"--namespace={self.namespace}", f"--name={self.name}")
 
-    def rotate(self) -> subprocess.CompletedProcess[str]:
-        """Run `kube-flask rotate` for the internal passwords."""
-        return self._kube_flask("rotate", f"--namespace={self.namespace}", f"--name={self.name}")
+    def rotate(self, *options: str) -> subprocess.CompletedProcess[str]:
+        """Run `kube-flask rotate`."""
+        return self._kube_flask("rotate", *options, f"--namespace={self.namespace}", f"--name={self.name}")
 
     def _kube_flask(self, *words: str) -> subprocess.CompletedProcess[str]:
         cluster = f"--kubeconfig={self.settings.kubeconfig}", f"--context={self.settings.context}"

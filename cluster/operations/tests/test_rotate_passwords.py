@@ -118,13 +118,24 @@ def test_a_rotation_succeeds_only_once_the_lookup_twin_cannot_log_in(cluster, lo
 
 
 @pytest.mark.parametrize("role", [None, "shop"])
-def test_only_the_active_site_rotates(cluster, role, monkeypatch):
-    cluster.objects["ha"]["data"]["ha.json"], is_standby = '{"site": {}}', iter([True, False])
-    monkeypatch.setattr(rotate_passwords, "is_standby_site", lambda *_: next(is_standby))
-    with pytest.raises(StepFailed, match="standby site"):
-        cluster.rotate(role)
-    assert cluster.done == []
-    assert cluster.rotate(role) == 0
+def test_only_the_active_site_or_a_copy_rotates(cluster, role, monkeypatch):
+    cluster.objects["ha"]["data"]["ha.json"] = '{"site": {}}'
+    phases = iter(["standby", "retiring", None, "active", ""])
+    monkeypatch.setattr(rotate_passwords, "site_phase", lambda *_: next(phases))
+    for message in ("standby site", "is retiring", "does not report"):
+        with pytest.raises(StepFailed, match=message):
+            cluster.rotate(role)
+        assert cluster.done == []
+    assert (cluster.rotate(role), cluster.rotate(role)) == (0, 0)
+
+
+def test_a_rotation_fails_if_gitops_has_restored_a_password(cluster, monkeypatch):
+    def sync(_):
+        cluster.objects["mine"]["data"] |= encoded({"todo-password": "former-todo-password"})
+
+    monkeypatch.setattr(pods.Pods, "refresh_secret_volumes", sync)
+    assert cluster.rotate() == 1
+    assert "restored the old todo-password in" in " ".join(cluster.output.getvalue().split())
 
 
 def login(values: dict[str, str], role: str) -> tuple[str, str]:
