@@ -182,10 +182,12 @@ def _list(items: Sequence[Item], seconds: float) -> None:
 def _conclude(plan: Plan) -> int:
     """Print the state and the next command. Return FOUND if anything has failed or was skipped."""
     items = plan.items()
-    is_red = any(one.state in ("failed", "skipped") for item in items for one in item.evidence)
+    is_red = any(one.state in ("failed", "skipped") for _, one in plan.all_evidence())
     print(f"\ncode {plan.code}\n{summary.report(plan)}\n")
     if is_red:
-        print("next: `make prove ARGS=--again` repeats what has failed or was skipped")
+        print(
+            "next: `make prove ARGS=--again` repeats its own failed and skipped runs; repeat any others by hand"
+        )
     if any(item.steps for item in items):
         print("next: commit results/, docs/ and README.md; `make prove` continues, on any machine")
     elif not is_red:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from itertools import takewhile
 from pathlib import Path
@@ -11,7 +11,7 @@ from typing import Literal
 from chaos.bench import records, report
 from chaos.bench.plan import OURS
 from chaos.bench.session import UNFINISHED
-from chaos.campaign import SOAK
+from chaos.campaign import SINGLE, SOAK
 from chaos.mutants import run as mutants
 from chaos.report import results, results_page
 from e2e.support.results import Row, kept
@@ -123,6 +123,22 @@ class Recorded:
             if seed == SEED:
                 rounds.setdefault(number, []).append(_run_of(one))
         return {number: Evidence(f"round {number}", runs) for number, runs in sorted(rounds.items())}
+
+    def other_series(self, code: str, planned: Container[tuple[str, float]]) -> list[Evidence]:
+        """Return the evidence of all runs outside `soak_rounds` and the planned pairs of experiment and share."""
+        found: dict[str, list[Run]] = {}
+        for one in self.experiments:
+            key = name, share = one.series.experiment, one.series.clients
+            seed, number = divmod(one.seed or 0, 1000)
+            if one.series.code == code and key not in planned and (*key, seed) != (SOAK, SHARE, SEED):
+                of_round = f", seed {seed}, round {number}" if name in (SOAK, SINGLE) else ""
+                found.setdefault(f"{name}, share {share:g}{of_round}", []).append(_run_of(one))
+        return [Evidence(name, runs) for name, runs in found.items()]
+
+    def measurements(self, code: str) -> list[Evidence]:
+        """Return the evidence of every measurement of the benchmark that has run."""
+        keys = {(one.stage, one.case, one.subject) for one in self.bench if one.setup.code == code}
+        return [self.measurement(code, *key, 1) for key in sorted(keys)]
 
     def measurement(self, code: str, stage: str, case: str, subject: str, needed: int) -> Evidence:
         """Return the evidence of one of the benchmark's measurements. Findings in Patroni's runs do not fail it."""

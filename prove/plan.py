@@ -86,6 +86,18 @@ class Plan:
         """Return all items, in the order in which they run."""
         return [*self._tests(), *self._mutants(), *self._experiments(), *self._soak(), *self._bench()]
 
+    def all_evidence(self) -> list[tuple[str, Evidence]]:
+        """Return the evidence of this code with its part, including that of runs which no item asks for."""
+        # A test that has been renamed or removed keeps its failures.
+        tests = (row["test"] for row in self.recorded.tests if row.get("code") == self.code)
+        items = replace(self, tests=list(dict.fromkeys((*self.tests, *tests)))).items()
+        found = {(item.part, one.name): one for item in items for one in item.evidence}
+        for one in self.recorded.measurements(self.code):
+            found.setdefault(("bench", one.name), one)
+        planned = {(name, _share(name)) for part, name in found if part == "experiments"}
+        others = self.recorded.other_series(self.code, planned)
+        return [(part, one) for (part, _), one in found.items()] + [("experiments", one) for one in others]
+
     def _steps(self, evidence: Evidence, seconds: float | None, guess: float, name: str = "") -> list[Step]:
         step = Step(guess if seconds is None else seconds, name, seconds is None)
         return [step] * evidence.missing(again=self.again)
@@ -131,7 +143,7 @@ class Plan:
         # `command` is for other database systems.
         others = set(names()) - {*published, *LEFT_OUT, "command", *tested}
         for name in (*published, *sorted(others)):
-            share, needed = (SHARE, MIN_RUNS_FOR_MEDIAN) if name in published else (SHARE_TESTED, 1)
+            share, needed = _share(name), MIN_RUNS_FOR_MEDIAN if name in published else 1
             evidence = self.recorded.experiment(self.code, name, share, needed)
             done = sum(one.valid for one in self.recorded.series(self.code, name, share))
             run = "chaos", "run", name, f"--share={share}", "--publish"
@@ -206,6 +218,10 @@ class Plan:
 @cache
 def _published() -> list[str]:
     return [one.experiment for one in known() if one.experiment not in ("", SOAK)]
+
+
+def _share(experiment: str) -> float:
+    return SHARE if experiment in _published() else SHARE_TESTED
 
 
 @cache

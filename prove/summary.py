@@ -34,13 +34,9 @@ def counts(items: Sequence[Item]) -> str:
 
 def blemishes(plan: Plan) -> list[str]:
     """Return a line for everything that has a failed, skipped or invalid run, even if it has passed since."""
-    # A test that has been renamed or removed keeps its failures.
-    recorded = (row["test"] for row in plan.recorded.tests if row.get("code") == plan.code)
-    items = Plan(plan.recorded, plan.code, list(dict.fromkeys((*plan.tests, *recorded)))).items()
     return [
-        f"- {item.part}, `{one.name}`: {_history(one)}"
-        for item in items
-        for one in item.evidence
+        f"- {part}, `{one.name}`: {_history(one)}"
+        for part, one in plan.all_evidence()
         if any(run.outcome != "passed" for run in one.runs)
     ]
 

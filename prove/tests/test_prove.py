@@ -14,7 +14,7 @@ from chaos.progress import SILENT
 from chaos.report.tests.results import LOST, result
 from e2e.support.results import add
 from prove import runner, summary
-from prove.__main__ import work
+from prove.__main__ import _conclude, work
 from prove.evidence import Evidence, Recorded, Run, _judged
 from prove.plan import Plan
 
@@ -79,6 +79,19 @@ def test_a_failure_stays_on_the_page_after_a_pass_a_rename_and_a_new_commit():
     page = summary.page(Recorded(tests=rows), "newer", TESTS)
     assert "`gone.py::x`: **passed after a failure.** Runs: 1 failed, 1 passed." in page
     assert "`a.py::y`: **skipped, which is not a pass.**" in page
+
+
+@pytest.mark.parametrize(("code", "failures"), [("new", 1), ("old", 0)])
+def test_a_failure_of_this_code_counts_once_even_outside_the_plan(code, failures):
+    series = {}, {"clients": 0.5}, *({"experiment": "soak", "clients": 0.5, "seed": n} for n in (1001, 2001))
+    [bench] = runs("pod-lost", "kube-flask", [1], setup=replace(SETUP, code=code))
+    for recorded in (
+        Recorded(tests=[row("short.py::x", "failed", code)]),
+        Recorded(bench=[replace(bench, stage="size", findings=("lost",))]),
+        *(Recorded(experiments=[result(code=code, findings=(LOST,), **one)]) for one in series),
+    ):
+        plan = Plan(recorded, "new", TESTS)
+        assert (_conclude(plan), len(summary.blemishes(plan))) == (failures, failures)
 
 
 def test_a_failure_on_older_code_is_listed_until_the_test_has_run_again():
