@@ -47,6 +47,8 @@ def typist(settings: Settings, program: str, tags: dict[str, str]) -> CommandRun
         folder=settings.state,
         replaced={
             "kubectl ": f"kubectl --context={settings.context} ",
+            # `up` has used a client-side apply, after which "Change settings" asks for this option.
+            "--server-side": "--server-side --force-conflicts",
             "minikube image load": f"{program} load docker-image --name {settings.name}",
             "127.0.0.1:30080": f"127.0.0.1:{settings.host_port}",
             "kube-flask synth": f"kube-flask synth {sets}",
