@@ -36,8 +36,7 @@ SECRET, NAME = "kube-flask-tls", "pgpool.kube-flask.svc.cluster.local"
 ROLLOUT_S = 420
 SECRET_MOUNTED_S = 120
 """Timeout for a Secret to reach a running pod. The kubelet takes up to 90 s."""
-CA_ROTATION_S = 1200
-"""A CA rotation has three steps. Each issues a certificate, five to six minutes after the previous one."""
+HOUR_S = 3600
 OURS = x509.new_ca("a team's own", datetime.now(UTC), timedelta(days=2))
 SQL_ROLE = {"user": "made_with_sql", "password": "its own"}
 IN_CLEAR = """
@@ -272,7 +271,7 @@ def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
 
 
 @pytest.mark.full
-def test_ten_minute_certificates_and_a_new_ca_cause_no_errors(
+def test_an_hour_of_ten_minute_certificates_and_a_new_ca_causes_no_errors(
     target: KindTarget, kubectl: Kubectl, apply: Apply, tmp_path: Path, measured: Measured
 ) -> None:
     short = ("tls.mode=require", "tls.valid_min=10")
@@ -289,7 +288,7 @@ def test_ten_minute_certificates_and_a_new_ca_cause_no_errors(
         writers.sessions("open", all_endpoints(target), 10)
         writers.start("login", [log_in_and_write], 0.5, continue_on_error=True)
         apply(*short, "tls.authority=2")
-        end = time.monotonic() + CA_ROTATION_S
+        end = time.monotonic() + HOUR_S
         while time.monotonic() < end and not writers.failed():
             # Replace the CA file atomically, as the kubelet does in a client's pod.
             (tmp_path / "draft").write_bytes(in_secret(kubectl, "ca.crt"))
@@ -301,7 +300,8 @@ def test_ten_minute_certificates_and_a_new_ca_cause_no_errors(
         measured("writes", len(writers.attempts()))
         measured("longest_wait_s", writers.longest_wait_s())
         assert (writers.failed(), writers.lost()) == ([], set())
-    assert len(leaves) >= 4
+        assert writers.longest_wait_s() < DEADLINES.spared
+    assert len(leaves) >= HOUR_S / 60 // 7
     assert timeline_and_containers(target, kubectl) == before
     ca_file.write_bytes(first)
     for endpoint in all_endpoints(target):
