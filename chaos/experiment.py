@@ -125,6 +125,8 @@ class Experiment(_Strict):
     """The size of a bulk load's table."""
     share: Positive = 1
     """The fraction of the file's client rates that is used. `slowed` lowers it."""
+    timeout_s: float | None = Field(default=None, gt=0, le=10, description="seconds, above 0 and at most 10")
+    """When an SQL client gives up an attempt. Each waiting attempt holds a connection. None is the target's default."""
 
     @field_validator("bounds", mode="before")
     @classmethod

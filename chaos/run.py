@@ -85,6 +85,8 @@ def check(target: Target, experiment: Experiment) -> None:
         raise ExperimentError(
             f"{experiment.name}: {target.name} cannot run a background load, only kind can."
         )
+    if experiment.timeout_s and target.name == "gke":
+        raise ExperimentError(f"{experiment.name}: gke cannot set timeout_s, only kind and --dsn can.")
     wanted = [("workload", kind, target.workload_kinds()) for kind in experiment.workloads]
     wanted += [("fault", fault.kind, target.fault_kinds()) for fault in experiment.faults]
     for what, kind, known in wanted:
@@ -166,7 +168,7 @@ def recording(
     experiment = served(target, experiment, progress)
     begun = described(target, experiment, seed)
     run = begun.run
-    load_into = target.load(experiment.workloads, run)
+    load_into = target.load(experiment, run)
     with History(path) as history, ExitStack() as clients:
         history.append(replace(begun, at=time.monotonic()))
         watch = clients.enter_context(Watch(history))

@@ -20,6 +20,7 @@ from chaos.clients.generator import LocalLoad
 from chaos.clients.postgres import Endpoint, Login
 from chaos.deadlines import DEADLINES
 from chaos.events import Decision, Present
+from chaos.experiment import Experiment
 from chaos.faults.control import Control
 from chaos.faults.heal import heal_all
 from chaos.faults.nodes import NodeDrained
@@ -90,7 +91,8 @@ class Platform(KubernetesTarget):
     def application(self) -> ApplicationPod:
         """Describe the pod of the workload `application`. Raises TargetError."""
 
-    def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
+    def load(self, experiment: Experiment, run: str) -> Callable[[History], Load]:
+        rates = experiment.workloads
         if CONNECT in rates:
             pod = self.application()
             return lambda history: ApplicationLoad(pod, rates[CONNECT], run, history, None)

@@ -45,6 +45,8 @@ CREATE INDEX IF NOT EXISTS {LEDGER}_value ON {LEDGER} (value)
 """
 CHUNK = 10_000
 """Rows per fetch and per history line, so that a million rows are never in memory at once."""
+TIMEOUT_S = 1.0
+"""The default timeout of an attempt."""
 CONNECT_S = 3
 QUERY_MS = 60_000
 SPARE_SESSIONS = 4
@@ -82,15 +84,6 @@ class WriteTracker:
             self._unknown.rotate()
             return self._unknown[0]
         return oldest
-
-
-def timeout_at(rate: float) -> float:
-    """Return the timeout of a workload's attempts: 1 s, or 3 s at the lowest rate, which the tests use.
-
-    An attempt that times out closes its session or abandons its login. Once logins took over 1 s on two saturated
-    cores, every client logged in again each second, and those logins alone kept the cores saturated.
-    """
-    return 1.0 if rate > 1 else 3.0
 
 
 def _connect(endpoints: Sequence[Endpoint], login: Login) -> connection:
@@ -156,7 +149,7 @@ class Ledger(Workload):
         rate: float,
         endpoints: Sequence[Endpoint],
         login: Login,
-        timeout_s: float = 1.0,
+        timeout_s: float = TIMEOUT_S,
         sessions: int | None = 0,
     ) -> None:
         self.name, self.rate, self.timeout_s, self._is_pooled = name, rate, timeout_s, sessions != 0
@@ -208,7 +201,7 @@ class Probe(Ledger):
     """
 
     def __init__(
-        self, member: str, endpoint: Endpoint, login: Login, rate: float = 5.0, timeout_s: float = 1.0
+        self, member: str, endpoint: Endpoint, login: Login, rate: float = 5.0, timeout_s: float = TIMEOUT_S
     ) -> None:
         super().__init__(f"probe@{member}", rate, (endpoint,), login, timeout_s, sessions=None)
 
@@ -260,7 +253,7 @@ class LedgerReads(Workload):
     login: Login
     of: Ledger
     fresh: bool = False
-    timeout_s: float = 1.0
+    timeout_s: float = TIMEOUT_S
 
     def task(self, run: str, number: int) -> Task | None:
         unacknowledged = self.of.writes.unacknowledged if number % 2 else None

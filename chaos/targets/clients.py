@@ -19,7 +19,7 @@ import psycopg2
 
 from chaos.clients import ledger
 from chaos.clients.generator import Workload
-from chaos.clients.ledger import Kind, Ledger, LedgerReads, Probe, timeout_at
+from chaos.clients.ledger import Kind, Ledger, LedgerReads, Probe
 from chaos.clients.patient import PatientLedger
 from chaos.clients.postgres import NAME, Endpoint, Login
 from chaos.clients.todos import KeyedTodos, TodoForms, TodoReads, Todos
@@ -54,6 +54,12 @@ SUMMARIES = {
 }
 ANY_POOL = {"target_session_attrs": "any"}
 """Skip libpq's read-write check: PgBouncer answers it from cached parameters, possibly those of a former primary."""
+LOW_RATE_TIMEOUT_S = 3.0
+"""The default timeout at one operation per second or less, which is the rate that the tests use.
+
+An attempt that times out closes its session or abandons its login. If logins take over 1 s on two saturated cores,
+every client logs in again each second, and those logins alone keep the cores saturated.
+"""
 POLL_S = 0.5
 LOGIN_ERRORS = ("does not exist", "password authentication failed")
 """Login errors for a role, database or password that is wrong or was created only a moment ago."""
@@ -118,6 +124,8 @@ class Clients:
     """The PgBouncer endpoint of each pooler pod, in the order in which clients try them."""
     sslmode: str = "allow"
     """Use TLS only if the platform requires it. Most clients connect for each operation, so handshakes are costly."""
+    timeout_s: float | None = None
+    """The experiment's `timeout_s`."""
     _made: dict[str, Workload] = field(default_factory=dict, init=False)
 
     @property
@@ -160,17 +168,15 @@ class Clients:
 
     def make(self, kind: str, rate: float) -> list[Workload]:
         """Create the workloads of a kind. Raises TargetError for an unknown kind, or a reader without its writer."""
+        limit_s = self.timeout_s or (ledger.TIMEOUT_S if rate > 1 else LOW_RATE_TIMEOUT_S)
         if kind == PROBE:
-            return [
-                Probe(member, self.of(member), self.login(), rate, timeout_at(rate))
-                for member in self.members
-            ]
-        self._made[kind] = self._workload(kind, rate)
+            return [Probe(member, self.of(member), self.login(), rate, limit_s) for member in self.members]
+        self._made[kind] = self._workload(kind, rate, limit_s)
         return [self._made[kind]]
 
-    def _workload(self, kind: str, rate: float) -> Workload:
+    def _workload(self, kind: str, rate: float, limit_s: float) -> Workload:
         to = self.direct if kind.startswith("direct") else self.pgpool
-        writer, limit_s = self.login("todo-rw"), timeout_at(rate)
+        writer = self.login("todo-rw")
         match kind:
             case "pgpool" | "direct":
                 return Ledger(kind, rate, to, writer, limit_s)

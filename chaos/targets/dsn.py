@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import zip_longest
 from typing import TypeVar
 
@@ -315,22 +316,27 @@ class DsnTarget(Target):
     def workload_kinds(self) -> Mapping[str, str]:
         return WORKLOADS
 
-    def workloads(self, kind: str, rate: float) -> Sequence[Workload]:
+    def workloads(self, kind: str, rate: float, timeout_s: float) -> Sequence[Workload]:
         """Create the workload of this kind. Raises TargetError."""
         if kind == "ledger":
-            self._ledger = Ledger(kind, rate, self._endpoints, self._login)
+            self._ledger = Ledger(kind, rate, self._endpoints, self._login, timeout_s)
             return [self._ledger]
         if kind == SESSIONS:
-            return [Ledger(kind, rate, self._endpoints, self._login, sessions=None)]
+            return [Ledger(kind, rate, self._endpoints, self._login, timeout_s, sessions=None)]
         if kind == "ledger-read":
             if self._ledger is None:
                 raise TargetError("ledger-read reads the writes of ledger; add ledger to the workloads.")
             # Of several hosts, reads go to the writable one, so they must see every acknowledged write.
-            return [LedgerReads(kind, rate, self._endpoints, self._login, of=self._ledger, fresh=True)]
+            return [
+                LedgerReads(
+                    kind, rate, self._endpoints, self._login, self._ledger, fresh=True, timeout_s=timeout_s
+                )
+            ]
         raise TargetError(f"There is no workload {kind}; available: {', '.join(WORKLOADS)}.")
 
-    def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
-        workloads = build_workloads(self.workloads, rates)
+    def load(self, experiment: Experiment, run: str) -> Callable[[History], Load]:
+        rates, timeout_s = experiment.workloads, experiment.timeout_s or ledger.TIMEOUT_S
+        workloads = build_workloads(partial(self.workloads, timeout_s=timeout_s), rates)
         writes = sum(rate for kind, rate in rates.items() if kind in ("ledger", SESSIONS))
         settings = self._settings()
         if sync_standbys(settings) and writes:

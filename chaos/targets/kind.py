@@ -23,7 +23,7 @@ from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.clients.scheduling import at_once
 from chaos.deadlines import DEADLINES
 from chaos.events import PoolView, Present
-from chaos.experiment import LoadKind, PgbenchLoad
+from chaos.experiment import Experiment, LoadKind, PgbenchLoad
 from chaos.faults import disks
 from chaos.faults.control import RUN_S, Control, FaultError
 from chaos.faults.heal import heal_all
@@ -285,10 +285,10 @@ class KindTarget(KubernetesTarget):
                 f"The platform is not healthy after its volumes were moved: {' '.join(self.troubles())}"
             )
 
-    def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
-        access = self.access
+    def load(self, experiment: Experiment, run: str) -> Callable[[History], Load]:
+        access, rates = self.access, experiment.workloads
         # Use a fresh copy, which has no writers of an earlier run and the current pooler addresses.
-        clients = replace(access.clients, pooled=access.pooled())
+        clients = replace(access.clients, pooled=access.pooled(), timeout_s=experiment.timeout_s)
         workloads = build_workloads(clients.make, {k: rate for k, rate in rates.items() if k != CONNECT})
         if CONNECT not in rates:
             return lambda history: LocalLoad(workloads, history, run)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
 
 from chaos.events import Present
+from chaos.experiment import Experiment
 from chaos.history import History
 from cluster.waiting import WaitTimeout, attempts, wait_for
 
@@ -137,8 +138,8 @@ class Target(AbstractContextManager["Target"], Protocol):
         """Return the workloads to skip because the component that serves them is not installed."""
         return ()
 
-    def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
-        """Return a factory for the clients. `rates` are operations per second by workload. Raises TargetError."""
+    def load(self, experiment: Experiment, run: str) -> Callable[[History], Load]:
+        """Return a factory for the experiment's clients. Raises TargetError."""
 
     def observers(self) -> Sequence[Observer]:
         """Return the observers that run for the whole experiment."""

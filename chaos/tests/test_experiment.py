@@ -85,6 +85,7 @@ def test_a_bound_may_be_a_named_deadline(tmp_path: Path) -> None:
             "bounds.gap is unknown, it must be write_gap, read_gap, either with .WORKLOAD",
         ),
         ({"bounds": {"ended_sessions": 0}}, "bounds.ended_sessions needs a workload such as pgpool-patient."),
+        ({"timeout_s": 11}, "timeout_s is 11, it must be seconds, above 0 and at most 10."),
         ({"load_mb": 0}, "load_mb is 0, it must be megabytes, at least 1."),
         (
             {"bounds": {"write_gap.todos": 1}},

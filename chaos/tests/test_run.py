@@ -57,6 +57,17 @@ def test_crash_recovery_loses_no_acknowledged_write(
     assert any(isinstance(e, Health) and not e.troubles for e in events)
 
 
+@pytest.mark.full
+def test_clients_wait_for_as_long_as_the_experiment_says(aim: Aim, psql: str, tmp_path: Path) -> None:
+    target, path = aim(f'{psql} -c "LOCK chaos_ledger; SELECT pg_sleep(1.5)"'), tmp_path / "h.jsonl"
+    experiment = BROKEN.model_copy(update={"timeout_s": 10})
+    assert judged(target, experiment, path).figures["write_gap.ledger"] > 1
+    assert {e.outcome for e in read(path) if isinstance(e, Operation)} == {"ok"}
+    target.name = "gke"
+    with pytest.raises(ExperimentError, match="gke cannot set timeout_s"):
+        run.check(target, experiment)
+
+
 def test_failed_injection_is_healed_and_invalidates_the_run(aim: Aim, tmp_path: Path) -> None:
     target = aim("false", f"touch {tmp_path}/healed")
     with pytest.raises(RunError, match=r"command on endpoint could not be injected: .* exited with 1"):

@@ -62,7 +62,7 @@ def test_a_drain_spares_the_other_platform(platform, cluster, monkeypatch):
 
 def test_the_client_uses_tls_through_the_service(platform, monkeypatch):
     monkeypatch.setattr("chaos.bench.platforms.LocalLoad", lambda workloads, *_: workloads)
-    [writer] = platform.load({WORKLOAD: 10}, "run")(None)
+    [writer] = platform.load(SimpleNamespace(workloads={WORKLOAD: 10}), "run")(None)
     assert writer._servers._login.options["sslmode"] == "require"
     assert [end.port for end in writer._servers._order] == [SERVICE_PORT]
 

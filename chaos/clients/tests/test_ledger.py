@@ -8,7 +8,7 @@ import pytest
 
 from chaos.clients import ledger as stored
 from chaos.clients.generator import DEADLINE
-from chaos.clients.ledger import Ledger, LedgerReads, Probe, forget, prepare, rows, timeout_at
+from chaos.clients.ledger import Ledger, LedgerReads, Probe, forget, prepare, rows
 from chaos.clients.postgres import Endpoint, alive, parameters
 from chaos.clients.tests.driving import attempt, drive, eventually
 from chaos.clients.tests.proxy import COMMITTED, ROLLED_BACK, rewriting_proxy
@@ -307,7 +307,3 @@ def test_reading_one_value_uses_the_index(postgres: Postgres) -> None:
     postgres.query("ANALYZE chaos_ledger")
     plan = postgres.query("EXPLAIN SELECT FROM chaos_ledger WHERE value = 'index-7'")
     assert "chaos_ledger_value" in str(plan)
-
-
-def test_only_the_lowest_rate_gets_a_longer_timeout() -> None:
-    assert [timeout_at(rate) for rate in (1, 1.5, 20)] == [3, 1, 1]

@@ -187,8 +187,8 @@ class GkeTarget(KubernetesTarget):
         pool = f"chaos-pgpool-{self._runner}:{PORT}"
         return Plan(run, rates or {}, members, pool, todo, CLIENTS_S, role.user, role.database)
 
-    def load(self, rates: Mapping[str, float], run: str) -> Callable[[History], Load]:
-        plan = self.plan(run, rates)
+    def load(self, experiment: Experiment, run: str) -> Callable[[History], Load]:
+        plan = self.plan(run, experiment.workloads)
         offset = self._offset = clock_offset(self._settings)
         return lambda history: RemoteLoad(self._tool, self._settings, plan, history, self.pools, offset)
 

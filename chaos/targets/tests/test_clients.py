@@ -24,6 +24,13 @@ def test_every_workload_kind_can_be_created(clients: Clients) -> None:
     assert probes == [f"probe@{member}" for member in MEMBERS]
 
 
+@pytest.mark.parametrize(("given", "rate", "used"), [(None, 1, 3), (None, 1.5, 1), (1, 1, 1), (5, 20, 5)])
+def test_the_rate_decides_the_timeout_only_if_the_experiment_has_none(clients, given, rate, used):
+    clients.timeout_s = given
+    kinds = "pgpool", "pgpool-read", "pgpool-own-read", "direct-session", "pooled", "probe"
+    assert {one.timeout_s for kind in kinds for one in clients.make(kind, rate)} == {used}
+
+
 def test_unknown_workload_is_rejected_with_the_valid_names(clients: Clients) -> None:
     with pytest.raises(TargetError, match="no workload 'pgpol'; use one of pgpool, "):
         clients.make("pgpol", 5)

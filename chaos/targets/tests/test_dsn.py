@@ -206,7 +206,8 @@ def test_facts_include_the_version_and_durability_settings(dsn: str) -> None:
 @pytest.mark.parametrize(("user", "warned"), [("waits", True), ("todo", False)])
 def test_warns_if_blocked_commits_can_exhaust_max_connections(dsn: str, user: str, warned: bool) -> None:
     output: list[str] = []
-    DsnTarget(dsn.replace("todo@", f"{user}@"), say=output.append).load({"ledger": 20}, "run")
+    experiment = Experiment(name="x", promise="p", workloads={"ledger": 20})
+    DsnTarget(dsn.replace("todo@", f"{user}@"), say=output.append).load(experiment, "run")
     assert [line for line in output if "use up max_connections (200) within 10 s" in line] == output
     assert bool(output) == warned
 
