@@ -69,7 +69,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--runs",
         type=int,
         default=1,
-        help="how often the tests that measure downtime repeat their fault, switch or upgrade",
+        help="how often the tests that measure downtime repeat their fault or switch",
     )
 
 

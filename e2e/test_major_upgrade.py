@@ -241,11 +241,11 @@ def test_clients_wait_for_longer_than_in_a_failover(platform):
 
 
 @pytest.mark.parametrize("tables", [100, 1000])
-def test_the_downtime_of_an_upgrade(platform, measured, tables, pytestconfig):
+def test_the_downtime_of_ten_upgrades(platform, measured, tables):
     platform.roll_out()
     platform.sql(platform.wait_healthy()[0]["name"], TABLES.format(tables))
     waits, estimates = [], []
-    for _ in range(pytestconfig.getoption("runs")):
+    for _ in range(10):
         platform.return_to_old_version()
         output, writers = upgrade_under_writers(platform)
         waits.append(round(writers.longest_wait_s(), 1))

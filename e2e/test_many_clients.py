@@ -14,7 +14,7 @@ from psycopg2.extensions import connection
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import log_in, pgbouncer_endpoints
+from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary
 from e2e.support.writers import Writers
 
 CLIENTS, WORKING = 5000, 50
@@ -74,11 +74,12 @@ def test_5000_connections_stay_open_while_50_clients_write(
         sessions = list(opens)
     measured("opened_in_s", round(time.monotonic() - began, 1))
 
-    with Writers(target) as writers:
-        writers.sessions("works", endpoints, WORKING, EVERY_S)
-        writers.wait_for_each()
-        time.sleep(SECONDS)
-        assert (writers.failed(), writers.lost()) == ([], set())
+    for route in ([target.access.clients.of(primary(target).name)], pgpool_endpoints(target), endpoints):
+        with Writers(target) as writers:
+            writers.sessions("works", route, WORKING, EVERY_S)
+            writers.wait_for_each()
+            time.sleep(SECONDS)
+            assert (writers.failed(), writers.lost()) == ([], set()), route
     with ThreadPoolExecutor(CONCURRENCY) as threads:
         assert sum(threads.map(is_served, sessions)) == CLIENTS
     full_kb = resident_kb(kubectl, pods)

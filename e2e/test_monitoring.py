@@ -32,12 +32,15 @@ from e2e.conftest import BUILD
 from e2e.support.documented import ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import (
+    pgbouncer_endpoints,
+    pgpool_endpoints,
     primary,
     psql,
     wait_healthy,
     wait_new_primary,
 )
 from e2e.support.waiting import eventually
+from e2e.support.writers import Writers
 from e2e.test_declared_databases import drop_declared, synthesize
 from synth.alerts import rules
 from synth.settings.load import load
@@ -273,20 +276,28 @@ def test_the_dashboard_offers_the_namespace(prometheus: Prometheus, settings: Se
     eventually(lambda: prometheus.api(path), lambda found: found == [settings.namespace], within=SOON_S)
 
 
-def test_the_dashboard_shows_a_failover(
+def test_the_dashboard_shows_a_failover_under_writers(
     prometheus: Prometheus, target: KindTarget, settings: Settings
 ) -> None:
-    old = primary(target)
-    target.fault("postmaster-killed", old.name).inject()
-    new = wait_new_primary(target, old)
-    wait_healthy(target)
-    run_query = partial(prometheus.result, namespace=settings.namespace, since=time.time())
-    eventually(
-        lambda: [one["metric"]["pod"] for one in run_query(*PANELS["Primary"])],
-        [new.name].__eq__,
-        within=SOON_S,
-    )
-    eventually(lambda: [run_query(query) for query in PANELS["Last failover"]], all, within=SOON_S)
+    todo, old = target.access.clients.addresses.todo, primary(target)
+
+    def work(writers: Writers) -> None:
+        writers.sessions(f"pooled {time.time()}", pgbouncer_endpoints(target).values(), 20)
+        writers.sessions(f"pgpool {time.time()}", pgpool_endpoints(target), 10)
+        for _ in range(WINDOW_S * 6):
+            requests.get(f"http://{todo.host}:{todo.port}/api/todos", timeout=SOON_S)
+            time.sleep(0.25)
+
+    with Writers(target) as writers:
+        since = time.time()
+        work(writers)
+        target.fault("postmaster-killed", old.name).inject()
+        new = wait_new_primary(target, old)
+        wait_healthy(target)
+        work(writers)
+        run_query = partial(prometheus.result, namespace=settings.namespace, since=since)
+        assert [one["metric"]["pod"] for one in run_query(*PANELS["Primary"])] == [new.name]
+        assert all(map(run_query, PANELS["Last failover"]))
 
 
 def test_a_changed_password_reaches_the_exporters(

@@ -160,6 +160,19 @@ def test_scaling_from_three_to_five_instances_and_back(
 
 
 @pytest.mark.full
+def test_ten_changes_in_each_direction(
+    platform: Platform, five: Path, recorded: Recorded, measured: Measured
+) -> None:
+    with recorded(WRITERS, MORE_PODS) as live, platform.placed():
+        moments = [time.monotonic()]
+        for folder, number in [(five, 5), (platform.usual, 3)] * 10:
+            platform.apply(folder)
+            platform.wait_for(number)
+            moments.append(time.monotonic())
+    measured("longest pauses, growing and shrinking", [each[0] for each in write_gaps(live, moments)])
+
+
+@pytest.mark.full
 def test_the_primary_is_killed_in_its_switchover(
     target: KindTarget, platform: Platform, five: Path, recorded: Recorded, measured: Measured
 ) -> None:

@@ -21,6 +21,7 @@ from e2e.support.writers import TABLE
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
 SWITCH_S, TAKEOVER_S, IDLE_S = 30, 60, 63
+MIN_SWITCHES = 10
 STEPS = (
     "the primary has shut down",
     "a majority of the instances has retired",
@@ -111,9 +112,8 @@ def test_switches_there_and_back_lose_nothing_and_copy_nothing(sites, measured, 
     sites.roles()[0].on_primary("DROP TABLE IF EXISTS small", GROW.format("small", 100))
     before = sites.east.identities(), sites.west.identities()
     with SiteWriters(sites) as writers:
-        downtimes = [
-            switch(sites, writers, sites.roles()[1]) for _ in range(2 * pytestconfig.getoption("runs"))
-        ]
+        switches = max(MIN_SWITCHES, 2 * pytestconfig.getoption("runs"))
+        downtimes = [switch(sites, writers, sites.roles()[1]) for _ in range(switches)]
     measured("write downtime", downtimes)
     assert writers.findings(sites.roles()[0]) == writers.overlaps() == []
     assert (sites.east.identities(), sites.west.identities()) == before

@@ -26,7 +26,7 @@ from cluster.signals import interrupted_by_signals
 from e2e.support.results import ResultsError
 from prove import summary
 from prove.evidence import Recorded
-from prove.plan import LEFT_OUT, PARTS, Item, Plan
+from prove.plan import PARTS, Item, Plan
 from prove.runner import Runner
 
 INTERRUPTED = 130
@@ -36,7 +36,7 @@ MAX_WITHOUT_RESULT = 3
 INSTEAD_OF_E2E = ("ha/move/tests/test_move_with_servers.py", "ha/tests/simulation/test_wrong_settings.py")
 """The slow unit tests whose cases the end-to-end tests leave to them."""
 PATHS = ("e2e", "chaos/tests/test_gke_on_kind.py", *INSTEAD_OF_E2E)
-LONG_TESTS = (*PATHS, "-m", "full", "-k", f"not ({' or '.join(LEFT_OUT)})")
+LONG_TESTS = (*PATHS, "-m", "full")
 
 
 def parser() -> argparse.ArgumentParser:
