@@ -93,8 +93,10 @@ class PlatformRotation:
             what = f"the Secret {self.secret} has the key {rotation_keys.STAGE}, but no valid rotation is in progress"
             raise StepFailed(f"{what}; remove that key and start again")
         left = STAGES[STAGES.index(now) :] if now else STAGES
-        # A run that resumes after the change does not know the old values.
-        old = {} if now in (CHANGED, AFTER) else values
+        old = values
+        if now in (CHANGED, AFTER):
+            # Of the old values, the Secret then keeps only the tokens.
+            old = {token: values[rotation_keys.other(token)] for token in rotation_keys.TOKENS}
         return [(stage or "done", TITLES[stage], self._task(stage, old)) for stage in left]
 
     def _task(self, stage: str, old: Mapping[str, str]) -> Callable[[Pods], str]:

@@ -79,7 +79,9 @@ def site_phase(kubectl: Kubectl, selector: str) -> str | None:
     """Return the phase of the selected pods' site, which is "" for a restored copy, or None if no pod reports one."""
     # `ha site` fails without the setting `site`, and in releases that have no sites.
     output, has_site = _ha(kubectl, selector, "site", "status")
-    return site_state(output).get("phase") if has_site else None
+    state = site_state(output) if has_site else {}
+    # The phase is also empty if no agent answers, or if a new site has not read the repository yet.
+    return state.get("phase") or ("" if state.get("is_inert") or state.get("primary") else None)
 
 
 def site_state(output: str) -> dict[str, Any]:

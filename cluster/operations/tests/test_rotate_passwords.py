@@ -120,8 +120,8 @@ def test_a_rotation_succeeds_only_once_the_lookup_twin_cannot_log_in(cluster, lo
 @pytest.mark.parametrize("role", [None, "shop"])
 def test_only_the_active_site_or_a_copy_rotates(cluster, role, monkeypatch):
     cluster.objects["ha"]["data"]["ha.json"] = '{"site": {}}'
-    phases = iter(["standby", "retiring", None, "active", ""])
-    monkeypatch.setattr(rotate_passwords, "site_phase", lambda *_: next(phases))
+    states = [{"phase": one} for one in ("standby", "retiring", "", "active")] + [{"is_inert": True}]
+    monkeypatch.setattr("cluster.operations.status._ha", lambda *_: (json.dumps(states.pop(0)), True))
     for message in ("standby site", "is retiring", "does not report"):
         with pytest.raises(StepFailed, match=message):
             cluster.rotate(role)
@@ -136,6 +136,15 @@ def test_a_rotation_fails_if_gitops_has_restored_a_password(cluster, monkeypatch
     monkeypatch.setattr(pods.Pods, "refresh_secret_volumes", sync)
     assert cluster.rotate() == 1
     assert "restored the old todo-password in" in " ".join(cluster.output.getvalue().split())
+
+
+def test_a_resumed_rotation_fails_if_gitops_has_restored_the_secret(cluster):
+    in_git, cluster.waits["twins-changed"] = dict(cluster.objects["mine"]["data"]), "not yet"
+    assert cluster.rotate() == 1
+    cluster.waits.clear()
+    cluster.objects["mine"]["data"] |= in_git
+    assert cluster.rotate() == 1
+    assert "restored the old" in " ".join(cluster.output.getvalue().split())
 
 
 def login(values: dict[str, str], role: str) -> tuple[str, str]:
