@@ -126,19 +126,20 @@ class Recorded:
 
     def other_series(self, code: str, planned: Container[tuple[str, float]]) -> list[Evidence]:
         """Return the evidence of all runs outside `soak_rounds` and the planned pairs of experiment and share."""
-        found: dict[str, list[Run]] = {}
+        found: dict[tuple[str, int], list[Run]] = {}
         for one in self.experiments:
             key = name, share = one.series.experiment, one.series.clients
             seed, number = divmod(one.seed or 0, 1000)
             if one.series.code == code and key not in planned and (*key, seed) != (SOAK, SHARE, SEED):
                 of_round = f", seed {seed}, round {number}" if name in (SOAK, SINGLE) else ""
-                found.setdefault(f"{name}, share {share:g}{of_round}", []).append(_run_of(one))
-        return [Evidence(name, runs) for name, runs in found.items()]
+                needed = 1 if of_round else results_page.MIN_RUNS_FOR_MEDIAN
+                found.setdefault((f"{name}, share {share:g}{of_round}", needed), []).append(_run_of(one))
+        return [Evidence(name, runs, needed) for (name, needed), runs in found.items()]
 
     def measurements(self, code: str) -> list[Evidence]:
         """Return the evidence of every measurement of the benchmark that has run."""
         keys = {(one.stage, one.case, one.subject) for one in self.bench if one.setup.code == code}
-        return [self.measurement(code, *key, 1) for key in sorted(keys)]
+        return [self.measurement(code, *key, results_page.MIN_RUNS_FOR_MEDIAN) for key in sorted(keys)]
 
     def measurement(self, code: str, stage: str, case: str, subject: str, needed: int) -> Evidence:
         """Return the evidence of one of the benchmark's measurements. Findings in Patroni's runs do not fail it."""
