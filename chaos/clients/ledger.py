@@ -50,6 +50,8 @@ TIMEOUT_S = 1.0
 CONNECT_S = 3
 QUERY_MS = 60_000
 SPARE_SESSIONS = 4
+POOL_S = 3.0
+"""A pool is sized for attempts that block for at most this long, so that its idle sessions do not fill the server."""
 """Extra sessions beyond those that can be blocked at once, to cover attempts that end just after their deadline."""
 FIND_VALUE = f"SELECT current_setting('cluster_name'), EXISTS (SELECT FROM {LEDGER} WHERE value = %s)"
 
@@ -153,7 +155,7 @@ class Ledger(Workload):
         sessions: int | None = 0,
     ) -> None:
         self.name, self.rate, self.timeout_s, self._is_pooled = name, rate, timeout_s, sessions != 0
-        number = math.ceil(rate * timeout_s) + SPARE_SESSIONS if sessions is None else sessions
+        number = math.ceil(rate * min(timeout_s, POOL_S)) + SPARE_SESSIONS if sessions is None else sessions
         self._servers = Servers(endpoints, login)
         self._sessions = SessionPool(name, number, self._servers, timeout_s, rate)
         self._taken: dict[str, Session] = {}

@@ -178,10 +178,10 @@ def test_sessions_are_opened_once_the_server_accepts_logins(postgres: Postgres) 
     ledger.close()
 
 
-def test_by_default_there_are_more_sessions_than_can_be_blocked(postgres: Postgres) -> None:
-    ledger = Ledger("enough", 10, [postgres.endpoint], postgres.as_user("reader"), timeout_s=2, sessions=None)
+def test_by_default_the_sessions_suffice_for_three_blocked_seconds(postgres: Postgres) -> None:
+    ledger = Ledger("enough", 10, [postgres.endpoint], postgres.as_user("reader"), timeout_s=9, sessions=None)
     drive(ledger.prepare())
-    assert backends(postgres, "reader") > 20
+    assert backends(postgres, "reader") in range(31, 40)
     ledger.close()
 
 
