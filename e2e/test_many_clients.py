@@ -60,7 +60,7 @@ def is_served(session: connection) -> bool:
         return cursor.fetchall() == [(False,)]
 
 
-def test_5000_connections_stay_open_while_50_clients_write(
+def test_5000_connections_stay_open_while_50_clients_write_on_each_route(
     target: KindTarget, kubectl: Kubectl, held: ExitStack, measured: Measured
 ) -> None:
     pooled = pgbouncer_endpoints(target)

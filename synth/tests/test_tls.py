@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from synth.constructs.certificates import add_certificates, names, schedule
+from synth.constructs.certificates import names, schedule
 from synth.settings.load import UsageError, load
 from synth.tests.platform import synthesized
 
@@ -50,12 +50,9 @@ def test_the_renewal_schedule_matches_the_validity(valid_min: int, cron: str) ->
 def test_only_a_short_lived_certificate_needs_permission_to_delete_jobs(
     valid_min: int, is_short: bool
 ) -> None:
-    from cdk8s import Testing
-
-    add_certificates(chart := Testing.chart(), load(sets=[f"tls.valid_min={valid_min}"]))
-    for kind, word in (("Role", "deletecollection"), ("CronJob", "--forget=")):
-        [doc] = [one for one in chart.to_json() if one["kind"] == kind]
-        assert (word in str(doc)) is is_short
+    platform = synthesized(f"tls.valid_min={valid_min}")
+    assert ("deletecollection" in str(platform.of_kind("Role"))) is is_short
+    assert ("--forget=" in str(platform.of_kind("CronJob"))) is is_short
 
 
 @pytest.mark.parametrize("wrong", ["tls.mode=off", "tls.valid_min=5", "tls.names=[10.0.0.0/8]"])

@@ -111,6 +111,9 @@ def test_json_accumulates_outcomes_and_ci_writes_no_docs(tmp_path: Path) -> None
 def test_committed_page_matches_the_table_of_mutants() -> None:
     page = (Path(__file__).parents[3] / DOCS).read_text()
     assert page == merged(page, [])
+    for name, line in rows(page).items():
+        cells, mutant = [cell.strip() for cell in line.strip("|").split("|")], MUTANTS[name]
+        assert cells[1:4] == [mutant.safety, mutant.experiment, mutant.red]
 
 
 @pytest.mark.parametrize(
