@@ -12,12 +12,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
 
 from chaos.events import Present
-from chaos.experiment import Experiment
 from chaos.history import History
 from cluster.waiting import WaitTimeout, attempts, wait_for
 
 if TYPE_CHECKING:
-    from chaos.experiment import LoadKind, PgbenchLoad
+    from chaos.experiment import Experiment, LoadKind, PgbenchLoad
 
 
 MARK = "chaos"
