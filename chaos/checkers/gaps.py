@@ -106,17 +106,21 @@ def silences(attempts: Sequence[Operation | Read], faults: Sequence[FaultMark]) 
 
     The last interval lasts until the last attempt has ended. It is infinite if nothing was acknowledged after the last
     fault, or none of the attempts that were sent after the last heal. A workload without any acknowledgement has no
-    intervals, and makes the run invalid.
+    intervals, and makes the run invalid. If the newest attempt succeeded, the wait for older ones after it is not
+    downtime, because the client had stopped.
     """
     acks = sorted(a.completed for a in attempts if a.outcome == "ok")
     if not acks:
         return []
+    newest = max(attempts, key=lambda a: (a.sent, a.completed, a.outcome))
+    stop = newest.completed if newest.outcome == "ok" else max(a.completed for a in attempts)
     injects = injections(faults)
     first = min(injects, default=-math.inf)
-    found = [Silence(a, b) for a, b in pairwise(acks) if b > first]
+    found = [Silence(a, b) for a, b in pairwise(acks) if first < b <= stop]
     last, healed = max(injects, default=-math.inf), last_mark(faults)
-    never_again = acks[-1] <= last or (acks[-1] <= healed and any(a.sent > healed for a in attempts))
-    end = math.inf if never_again else max(a.completed for a in attempts)
+    after_heal = {a.outcome for a in attempts if a.sent > healed}
+    never_again = acks[-1] <= last or (after_heal and "ok" not in after_heal)
+    end = math.inf if never_again else stop
     if end > max(acks[-1], first):
         found.append(Silence(acks[-1], end))
     return found

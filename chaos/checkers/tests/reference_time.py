@@ -252,9 +252,13 @@ def silences(events: Events, attempts: Sequence[Operation | Read]) -> list[tuple
         return []
     found = [(acks[n - 1], acks[n]) for n in range(1, len(acks)) if acks[n] > begin]
     over = max([mark.at for mark in marks], default=math.inf)
-    tried_after, served_after = any(a.sent > over for a in attempts), any(ack > over for ack in acks)
+    tried_after = [a for a in attempts if a.sent > over]
+    served_after = any(a.outcome == "ok" for a in tried_after)
     dead = bool(injects) and all(ack <= max(injects) for ack in acks)
     end = max(a.completed for a in attempts)
+    _, answered, outcome = max((a.sent, a.completed, a.outcome) for a in attempts)
+    if outcome == "ok":
+        found, end = [one for one in found if one[1] <= answered], answered
     if dead or (tried_after and not served_after):
         found.append((acks[-1], math.inf))
     elif end > acks[-1] and end > begin:

@@ -50,6 +50,14 @@ def test_a_client_that_is_not_served_after_the_heal_has_infinite_downtime() -> N
     assert found[0].examples == ("w: nothing was acknowledged any more after +0.100 s",)
 
 
+@pytest.mark.parametrize(
+    ("late", "newest", "gap"), [("ok", "fail", math.inf), ("ok", "ok", 3), ("unknown", "ok", 3)]
+)
+def test_a_late_reply_neither_ends_an_outage_nor_makes_one(late, newest, gap):
+    events = acks(1, 2), op("x", 13, late, sent=3), op("y", 5, newest, sent=4.5), fault(2, healed=4)
+    assert gaps(indexed(*events, END), "write_gap")[1]["write_gap.w"] == gap
+
+
 def test_downtime_ends_with_the_last_attempt_if_none_follows_the_heal() -> None:
     history = indexed(acks(1, 3), op("x", 6.5, "fail", sent=6), fault(2, healed=7), END)
     assert gaps(history, "write_gap")[1]["write_gap.w"] == 3.5
