@@ -50,9 +50,9 @@ TIMEOUT_S = 1.0
 CONNECT_S = 3
 QUERY_MS = 60_000
 SPARE_SESSIONS = 4
+"""Extra sessions beyond those that can be blocked at once, to cover attempts that end just after their deadline."""
 POOL_S = 3.0
 """A pool is sized for attempts that block for at most this long, so that its idle sessions do not fill the server."""
-"""Extra sessions beyond those that can be blocked at once, to cover attempts that end just after their deadline."""
 FIND_VALUE = f"SELECT current_setting('cluster_name'), EXISTS (SELECT FROM {LEDGER} WHERE value = %s)"
 
 
@@ -141,7 +141,7 @@ class Ledger(Workload):
     - timeout_s: the limit from the start of an attempt, connecting included, to the response to COMMIT. At the limit
       the socket is closed. No cancel request is sent, because a cancelled wait for a synchronous standby reports
       success.
-    - sessions: the number of connections kept open. None means as many as can be blocked at once, plus a few spares. A
+    - sessions: the number of connections kept open. None means as many as can block within `POOL_S`, plus spares. A
       broken connection is replaced in the background. An attempt connects by itself only if no connection is idle.
     """
 
@@ -257,6 +257,9 @@ class LedgerReads(Workload):
     fresh: bool = False
     timeout_s: float = TIMEOUT_S
 
+    def __post_init__(self) -> None:
+        self._servers = Servers(self.endpoints, self.login)
+
     def task(self, run: str, number: int) -> Task | None:
         unacknowledged = self.of.writes.unacknowledged if number % 2 else None
         wanted = unacknowledged or self.of.writes.acknowledged
@@ -269,7 +272,7 @@ class LedgerReads(Workload):
     async def _attempt(self, value: str) -> Attempt:
         deadline, conn = time.monotonic() + self.timeout_s, None
         try:
-            conn = await Servers(self.endpoints, self.login).connect(deadline)
+            conn = await self._servers.connect(deadline)
             cur = conn.cursor()
             if self.fresh:
                 # Begin as the application does. A pgpool without a primary may route to a standby, which rejects this.

@@ -1,4 +1,5 @@
 import asyncio
+import socket
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -115,6 +116,16 @@ def test_of_several_endpoints_the_writable_one_is_found(postgres: Postgres) -> N
     ends = [Endpoint("127.0.0.1", free_port()), postgres.endpoint]
     several = Ledger("several", 1, ends, postgres.login, timeout_s=5)
     assert {attempt(several, number, "several").outcome for number in range(5)} == {"ok"}
+
+
+def test_a_reader_gets_past_a_silent_endpoint(postgres: Postgres) -> None:
+    attempt(writer := fresh(postgres), run="silent")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        ends = [Endpoint(*silent.getsockname()), postgres.endpoint]
+        reader = LedgerReads("reads", 1, ends, postgres.login, writer, timeout_s=0.1)
+        assert attempt(reader).outcome == "fail"
+        reader.timeout_s = 5
+        assert attempt(reader).outcome == "ok"
 
 
 def test_close_leaves_no_connection_open(postgres: Postgres) -> None:
