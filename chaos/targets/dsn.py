@@ -216,6 +216,8 @@ def for_endpoint(
     )
     left_out = [kind for kind in experiment.workloads if kind not in SERVED_BY]
     notes = [f"workloads skipped with --dsn: {', '.join(left_out)}"] if left_out else []
+    if unchecked := [name for name in experiment.bounds if name.partition(".")[0] not in GAPS]:
+        notes.append(f"bounds not checked with --dsn: {', '.join(unchecked)}")
     if SESSIONS in workloads and faults:
         notes.append(
             f"{SESSIONS} keeps connections open, as applications with a pool do; a server that waits for them before "

@@ -168,7 +168,10 @@ def test_rates_are_divided_by_the_number_of_hosts() -> None:
 def test_pgbouncer_workloads_are_skipped() -> None:
     fitted, notes = for_endpoint(load("pooled-pod-lost"), command=True)
     assert list(fitted.workloads) == ["ledger"]
-    assert notes == ["workloads skipped with --dsn: pooled, pooled-session, probe"]
+    assert notes == [
+        "workloads skipped with --dsn: pooled, pooled-session, probe",
+        "bounds not checked with --dsn: redundancy, deposed",
+    ]
 
 
 def test_experiment_with_only_http_workloads_is_rejected() -> None:
