@@ -112,8 +112,10 @@ class Recorded:
         ]
 
     def experiment(self, code: str, name: str, share: float, needed: int) -> Evidence:
-        """Return the evidence of an experiment."""
-        return Evidence(name, [_run_of(one) for one in self.series(code, name, share)], needed)
+        """Return the evidence of an experiment. After a failure it needs a whole series: one pass may be luck."""
+        runs = [_run_of(one) for one in self.series(code, name, share)]
+        has_failed = any(run.outcome == "failed" for run in runs)
+        return Evidence(name, runs, results_page.MIN_RUNS_FOR_MEDIAN if has_failed else needed)
 
     def soak_rounds(self, code: str) -> dict[int, Evidence]:
         """Return the evidence of each round that has run, by its number."""

@@ -88,7 +88,10 @@ def test_a_failure_of_this_code_counts_once_even_outside_the_plan(code, failures
     for recorded in (
         Recorded(tests=[row("short.py::x", "failed", code)]),
         Recorded(bench=[replace(bench, stage="size", findings=found) for found in (("lost",), ())]),
-        Recorded(experiments=[result(code=code, findings=found) for found in ((LOST,), ())]),
+        *(
+            Recorded(experiments=[result(code=code, findings=found, **one) for found in ((LOST,), ())])
+            for one in ({}, {"experiment": "power-cut", "clients": 0.05})
+        ),
         *(Recorded(experiments=[result(code=code, findings=(LOST,), **one)]) for one in series),
     ):
         plan = Plan(recorded, "new", TESTS)
