@@ -92,6 +92,8 @@ class PlatformRotation:
         if now and (now not in STAGES or not all(map(values.get, rotation_keys.keys(INTERNAL)))):
             what = f"the Secret {self.secret} has the key {rotation_keys.STAGE}, but no valid rotation is in progress"
             raise StepFailed(f"{what}; remove that key and start again")
+        if missing := [token for token in rotation_keys.TOKENS if token not in values]:
+            raise StepFailed(f"the Secret {self.secret} lacks {', '.join(missing)}; add it and start again")
         left = STAGES[STAGES.index(now) :] if now else STAGES
         old = values
         if now in (CHANGED, AFTER):

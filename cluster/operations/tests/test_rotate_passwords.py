@@ -120,13 +120,14 @@ def test_a_rotation_succeeds_only_once_the_lookup_twin_cannot_log_in(cluster, lo
 @pytest.mark.parametrize("role", [None, "shop"])
 def test_only_the_active_site_or_a_copy_rotates(cluster, role, monkeypatch):
     cluster.objects["ha"]["data"]["ha.json"] = '{"site": {}}'
-    states = [{"phase": one} for one in ("standby", "retiring", "", "active")] + [{"is_inert": True}]
+    states = [{"phase": one} for one in ("standby", "retiring", "", "active")]
+    states += [{"is_inert": True}, {"primary": "postgres-0"}]
     monkeypatch.setattr("cluster.operations.status._ha", lambda *_: (json.dumps(states.pop(0)), True))
     for message in ("standby site", "is retiring", "does not report"):
         with pytest.raises(StepFailed, match=message):
             cluster.rotate(role)
         assert cluster.done == []
-    assert (cluster.rotate(role), cluster.rotate(role)) == (0, 0)
+    assert [cluster.rotate(role) for _ in range(3)] == [0, 0, 0]
 
 
 def test_a_rotation_fails_if_gitops_has_restored_a_password(cluster, monkeypatch):
@@ -145,6 +146,9 @@ def test_a_resumed_rotation_fails_if_gitops_has_restored_the_secret(cluster):
     cluster.objects["mine"]["data"] |= in_git
     assert cluster.rotate() == 1
     assert "restored the old" in " ".join(cluster.output.getvalue().split())
+    del cluster.objects["mine"]["data"]["read-token"]
+    with pytest.raises(StepFailed, match="lacks read-token"):
+        cluster.rotate()
 
 
 def login(values: dict[str, str], role: str) -> tuple[str, str]:
