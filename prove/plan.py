@@ -19,8 +19,8 @@ from prove.evidence import SEED, SHARE, TESTS, Evidence, Recorded
 
 PARTS = ("tests", "mutants", "experiments", "soak", "bench")
 SOAK_MINUTES = 120
-LEFT_OUT = ("quiet-hour", "nodes-busy")
-"""These experiments take 90 minutes, and only prolong `quiet` and `node-busy`."""
+LEFT_OUT = ("quiet-hour",)
+"""It only prolongs `quiet`, and e2e/test_tls.py also writes for an hour without a fault."""
 START_S, PATRONI_S, ROUND_S = 15.0, 90.0, 90.0
 """Seconds for starting a command, for installing and removing Patroni, and by which a soak's last round overruns."""
 TEST_S, MUTANT_S, RESTORING_MUTANT_S, RUN_S = 90.0, 150.0, 600.0, 60.0
@@ -226,7 +226,8 @@ def _share(experiment: str) -> float:
 
 @cache
 def _guess(experiment: str) -> float:
-    return RUN_S + load(experiment).steady_s
+    planned = load(experiment)
+    return RUN_S + planned.steady_s + max((step.after_s + step.hold_s for step in planned.faults), default=0)
 
 
 def _experiment_of(test: str) -> str:
