@@ -177,6 +177,8 @@ def rotating(settings: Settings, *options: str, until: str = "") -> Iterator[Non
             assert command.wait(COMMAND_S) == 0, log.read_text()
         finally:
             command.kill()
+            # After a KeyboardInterrupt, Popen itself waits only 0.25 s for the process to end.
+            command.wait(COMMAND_S)
 
 
 def rotate(settings: Settings, *options: str) -> None:
