@@ -8,7 +8,6 @@ import re
 import subprocess
 import sys
 import zipfile
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -58,8 +57,6 @@ chart = cdk8s.Chart(root, "all")
 TodoApp(chart, "todo", PostgresCluster(chart, "database", {}))
 root.synth()
 """
-
-Run = Callable[..., subprocess.CompletedProcess[str]]
 
 
 def run(*command: str | Path, **more: object) -> str:

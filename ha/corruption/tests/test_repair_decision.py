@@ -22,7 +22,7 @@ from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch, Record
 
 EPOCH = Epoch(15)
-NAMES = P0, P1, P2 = "postgres-0", "postgres-1", "postgres-2"
+P0, P1, P2 = "postgres-0", "postgres-1", "postgres-2"
 REPLICAS = tuple(Replica(name, "streaming", "quorum", 0) for name in (P1, P2))
 BAD, FRESH, STALE = {"corrupt": ("shop.orders",)}, {"verified_ago_s": 9.0}, {"verified_ago_s": 11.0}
 

@@ -27,7 +27,6 @@ STREAMING = (
     "host=postgres-0.p user=x",
     None,
 )
-REPLICA = Replica("postgres-1", "streaming", "quorum", 0)
 
 
 @pytest.mark.parametrize(

@@ -26,8 +26,6 @@ from ha.postgres.slots.logical_slots import (
 from ha.quorum.vote_record import Voter
 from ha.tests.stand_ins import FIVE, Postgres
 
-SEVEN = type(FIVE)(7)
-
 
 @pytest.mark.parametrize(
     ("streaming", "needed", "expected"),
