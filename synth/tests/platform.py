@@ -16,7 +16,7 @@ import yaml
 from synth.constructs import rotation_keys
 from synth.output import write
 from synth.settings import Settings
-from synth.settings.load import load
+from synth.settings.load import from_mapping, load
 
 VARIANTS: dict[str, dict[str, Any]] = {
     "release": {},
@@ -144,3 +144,10 @@ def synthesized(*sets: str) -> Platform:
 def config(platform: Platform) -> Doc:
     """Return the agents' configuration in the manifests."""
     return json.loads(platform.one("ConfigMap", "ha")["data"]["ha.json"])
+
+
+def warnings(values: Doc) -> list[str]:
+    """Return the warnings about these settings."""
+    lines: list[str] = []
+    from_mapping(values, lines.append)
+    return lines

@@ -7,6 +7,7 @@ import pytest
 from ha.databases.declared import Declared
 from synth.constructs import agent_config
 from synth.settings.load import UsageError, from_mapping
+from synth.tests.platform import warnings
 
 DATABASES = {"databases": {"blog": {}, "shop": {}}}
 
@@ -92,7 +93,6 @@ def test_an_exclusion_that_cannot_match_is_refused(name):
     ],
 )
 def test_warnings(roles, says):
-    lines = []
-    from_mapping({"databases": {"shop": {"owner": "app"}, "payroll": {}}, "roles": roles}, say=lines.append)
+    lines = warnings({"databases": {"shop": {"owner": "app"}, "payroll": {}}, "roles": roles})
     found = [line for line in lines if line.startswith("roles.")]
     assert [bool(re.search(says, line)) for line in found] == ([True] if says else [])

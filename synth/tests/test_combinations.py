@@ -4,15 +4,10 @@ import pytest
 
 from synth.settings.load import UsageError, from_mapping
 from synth.settings.presets import PRESETS
+from synth.tests.platform import warnings
 
 DIGESTS = [f"1.0@sha256:{digit * 64}" for digit in "123"]
 IN_ONE_ZONE = {"node_selector": {"topology.kubernetes.io/zone": "a"}}
-
-
-def warnings(values):
-    lines = []
-    from_mapping(values, lines.append)
-    return lines
 
 
 @pytest.mark.parametrize(

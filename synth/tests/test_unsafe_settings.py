@@ -4,6 +4,7 @@ import pytest
 
 from synth.settings.load import UsageError, from_mapping
 from synth.settings.prune_protection import is_copy
+from synth.tests.platform import warnings
 
 AWS = "service.beta.kubernetes.io/aws-load-balancer-"
 BALANCED = {"pgpool.service_type": "LoadBalancer"}
@@ -12,12 +13,6 @@ INTERNAL = {f"{AWS}scheme": "internal"}
 SHARED = {"namespace": "b", "backup": {"kind": "volume", "namespace": "a"}}
 ARM = {"kubernetes.io/arch": "arm64"}
 IO_URING = {"postgres.version": 18, "postgres.parameters.io_method": "IO_URING"}
-
-
-def warnings(values):
-    lines = []
-    from_mapping(values, lines.append)
-    return lines
 
 
 def annotated(key, annotations):

@@ -270,8 +270,7 @@ pgpool: *all
 todo: *all
 backup: {kind: volume}
 """)
-    names = write(load(file=tmp_path / "my.yaml"), tmp_path / "out")
-    docs = [doc for n in names for doc in yaml.load_all((tmp_path / "out" / n).read_text(), yaml.CSafeLoader)]
+    docs = Platform.written(load(file=tmp_path / "my.yaml"), tmp_path / "out").docs
     specs = {doc["metadata"]["name"].partition("-")[0]: spec for doc in docs for spec in pod_specs(doc)}
     assert specs.keys() == {
         "create",
@@ -305,36 +304,33 @@ def test_without_a_registry_images_are_never_pulled(release: Platform, variant: 
 
 
 @pytest.fixture(scope="module")
-def changed(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """The files generated with several unrelated settings changed at once."""
-    sets = [
+def changed() -> Platform:
+    """The manifests generated with several unrelated settings changed at once."""
+    return synthesized(
         "storage.class_name=ssd",
         "storage.size=50Gi",
         "todo.resources.cpu_limit=2",
         "todo.cluster_page=false",
         "tls.secret=shop-tls",
-    ]
-    folder = tmp_path_factory.mktemp("changed")
-    return {name: (folder / name).read_text() for name in write(load(sets=sets), folder)}
+    )
 
 
-def test_storage_and_limit_settings_reach_the_manifests(changed: dict[str, str]) -> None:
-    nodes, todo = changed["0002-postgres.k8s.yaml"], changed["0005-todo.k8s.yaml"]
+def test_storage_and_limit_settings_reach_the_manifests(changed: Platform) -> None:
+    nodes, todo = changed.files["0002-postgres.k8s.yaml"], changed.files["0005-todo.k8s.yaml"]
     assert "storageClassName: ssd" in nodes
     assert "storage: 50Gi" in nodes
     assert 'cpu: "2"' in todo
     assert "nodePort" not in todo
 
 
-def test_without_the_cluster_page_the_application_has_no_token(changed: dict[str, str]) -> None:
-    text = changed["0005-todo.k8s.yaml"]
+def test_without_the_cluster_page_the_application_has_no_token(changed: Platform) -> None:
+    text = changed.files["0005-todo.k8s.yaml"]
     assert "CLUSTER" not in text
     assert "read-token" not in text
 
 
-def test_a_custom_certificate_is_mounted_where_the_agent_reads_it(changed: dict[str, str]) -> None:
-    docs = [doc for text in changed.values() for doc in yaml.load_all(text, yaml.CSafeLoader)]
-    (nodes,) = (doc["spec"]["template"]["spec"] for doc in docs if doc["kind"] == "StatefulSet")
+def test_a_custom_certificate_is_mounted_where_the_agent_reads_it(changed: Platform) -> None:
+    (nodes,) = (doc["spec"]["template"]["spec"] for doc in changed.of_kind("StatefulSet"))
     (volume,) = (volume["secret"] for volume in nodes["volumes"] if volume["name"] == "tls")
     assert (volume["secretName"], volume["optional"]) == ("shop-tls", True)
     (mount,) = (mount for mount in nodes["containers"][0]["volumeMounts"] if mount["name"] == "tls")
