@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -147,6 +148,13 @@ def opened(primary: Primary, up_to: int = 6) -> None:
     primary.lead()
     primary.archiving.run_once()
     primary.confirm(up_to * SEGMENT_BYTES)
+    primary.archiving.run_once()
+
+
+def fail_one_upload(primary: Primary, code: int, output: str) -> None:
+    primary.confirm(6 * SEGMENT_BYTES)
+    with patch.object(primary.tool, "push", side_effect=CommandFailed(["pgbackrest"], code, output)):
+        primary.archiving.tick()
     primary.archiving.run_once()
 
 
@@ -368,9 +376,7 @@ def test_a_former_primary_forgets_its_stanza(primary: Primary) -> None:
 
 
 @pytest.mark.parametrize("recorded", [LINEAGE, ""])
-def test_the_newer_lineage_of_vote_record_and_database_is_used(
-    primary: Primary, recorded: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_newer_lineage_of_vote_record_and_database_is_used(primary: Primary, recorded: str) -> None:
     primary.lead()
     primary.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=recorded))
     primary.known = {"20200101-000000-0000": (None, None)}
@@ -388,17 +394,10 @@ def test_the_newer_lineage_of_vote_record_and_database_is_used(
         ("ERROR: [049]: timeout", False),
     ],
 )
-def test_only_an_emptied_repository_gets_a_new_stanza(primary, monkeypatch, output, is_emptied):
-    def refuse(*_):
-        raise CommandFailed(["pgbackrest"], 103, output)
-
+def test_only_an_emptied_repository_gets_a_new_stanza(primary, output, is_emptied):
     opened(primary, up_to=5)
     primary.tool.made, primary.tool.there = [], Stanza(LINEAGE)
-    primary.confirm(6 * SEGMENT_BYTES)
-    with monkeypatch.context() as broken:
-        broken.setattr(primary.tool, "push", refuse)
-        primary.archiving.tick()
-    primary.archiving.run_once()
+    fail_one_upload(primary, 103, output)
     assert primary.tool.made == [LINEAGE] * is_emptied
 
 
@@ -490,17 +489,10 @@ def test_a_deposed_primary_that_finds_its_successors_wal_records_no_lineage(prim
     assert (primary.voter.record.lineage, primary.tool.made, primary.tool.pushed) == (LINEAGE, [], [])
 
 
-def test_a_second_writer_in_the_stanza_starts_a_new_lineage(primary, monkeypatch):
-    def refuse(*_):
-        output = "ERROR: [045]: WAL file 'x' already exists in the repo1 archive with a different checksum"
-        raise CommandFailed(["pgbackrest"], 45, output)
-
+def test_a_second_writer_in_the_stanza_starts_a_new_lineage(primary):
+    output = "ERROR: [045]: WAL file 'x' already exists in the repo1 archive with a different checksum"
     opened(primary, up_to=5)
-    primary.confirm(6 * SEGMENT_BYTES)
-    with monkeypatch.context() as broken:
-        broken.setattr(primary.tool, "push", refuse)
-        primary.archiving.tick()
-    primary.archiving.run_once()
+    fail_one_upload(primary, 45, output)
     assert primary.archiving.lineage > LINEAGE
     assert "another writer" in primary.archiving.doubt
 

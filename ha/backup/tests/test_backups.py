@@ -109,7 +109,6 @@ def test_the_first_backup_is_full_and_immediate_and_the_next_one_waits(primary: 
         primary.backups.run_once()
     assert primary.calls == [f"--stanza={LINEAGE} --type=full --start-fast --no-archive-check --no-resume"]
     reported = primary.backups.status
-    assert reported is not None
     assert reported["last"] == reported["last_full"] == primary.there[0].ended
 
 
@@ -128,12 +127,10 @@ def test_a_backup_counts_once_its_wal_is_archived_and_blocks_others_until_then(p
     for _ in range(2):
         primary.backups.run_once()
     reported = primary.backups.status
-    assert reported is not None
     assert (reported["last"], reported["running"], len(primary.calls)) == (None, "full", 1)
     primary.backups.archiving.archived = Segment(11, 2)
     primary.backups.run_once()
     reported = primary.backups.status
-    assert reported is not None
     assert (reported["last"], reported["running"]) == (primary.there[0].ended, "")
     assert len(primary.calls) == 1
 
@@ -141,9 +138,7 @@ def test_a_backup_counts_once_its_wal_is_archived_and_blocks_others_until_then(p
 def test_a_new_primary_reports_its_lineage_at_once(primary: Primary) -> None:
     primary.backups.archiving.lineage = ""
     primary.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
-    reported = primary.backups.status
-    assert reported is not None
-    assert reported["lineage"] == LINEAGE
+    assert primary.backups.status["lineage"] == LINEAGE
 
 
 def test_a_backup_that_ended_on_an_abandoned_branch_is_made_again(primary: Primary) -> None:
@@ -172,9 +167,7 @@ def test_a_backup_whose_wal_was_dropped_is_retried_only_after_a_pause(primary: P
     for _ in range(2):
         primary.backups.run_once()
     assert len(primary.calls) == 1
-    reported = primary.backups.status
-    assert reported is not None
-    assert "had no free space" in reported["error"]
+    assert "had no free space" in primary.backups.status["error"]
 
 
 def fail(unwanted: Callable[[], str | None]) -> None:
@@ -183,9 +176,7 @@ def fail(unwanted: Callable[[], str | None]) -> None:
 
 def seen(primary: Primary) -> tuple[int, str]:
     """Return the number of backups that were made, and the reported error."""
-    reported = primary.backups.status
-    assert reported is not None
-    return len(primary.calls), reported["error"]
+    return len(primary.calls), primary.backups.status["error"]
 
 
 def test_a_failed_backup_does_not_close_a_gap(primary: Primary) -> None:
@@ -212,9 +203,7 @@ def test_a_failed_manual_backup_is_retried_and_its_error_is_cleared(world: World
     assert seen(primary) == (2, "")
 
 
-def test_a_failed_listing_is_cleared_by_the_next_successful_one(
-    world: World, primary: Primary, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_failed_listing_is_cleared_by_the_next_successful_one(world: World, primary: Primary) -> None:
     primary.backups.run_once()
     primary.backups._record_failure("the store does not answer")
     world.sleep(60)

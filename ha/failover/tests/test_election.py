@@ -83,6 +83,14 @@ def primary(world: World) -> World:
     return world
 
 
+@pytest.fixture
+def standby(world: World) -> World:
+    """A standby of epoch 5 that has replayed all of its WAL."""
+    world.remember(BOUND)
+    world.observe(ME)
+    return world
+
+
 def test_a_primary_does_not_stop_for_a_candidate_that_has_withdrawn(primary: World) -> None:
     primary.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=CLOSED)
     given = primary.instance.vote_handler.vote(Request(SIX))
@@ -117,16 +125,14 @@ def test_a_primary_with_acknowledging_standbys_refuses_to_vote(primary: World, c
     assert primary.postgres.up is bool(confirming)
 
 
-def test_a_standby_votes_with_its_position_and_briefly_refuses_other_candidates(world: World) -> None:
-    world.remember(BOUND)
-    world.observe(ME)
-    world.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=STANDING)
-    vote_handler = world.instance.vote_handler
+def test_a_standby_votes_with_its_position_and_briefly_refuses_other_candidates(standby: World) -> None:
+    standby.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=STANDING)
+    vote_handler = standby.instance.vote_handler
     assert vote_handler.vote(Request(SIX)) == Granted(SIX, Position(FIVE, 100))
     assert vote_handler.vote(Request(Epoch(8))) == Refused(
         "this instance has just voted for epoch 6", SIX, taken=True
     )
-    world.sleep(ELECTING_S)
+    standby.sleep(ELECTING_S)
     assert vote_handler.vote(Request(Epoch(8))) == Granted(Epoch(8), Position(FIVE, 100))
 
 
@@ -150,10 +156,8 @@ def test_no_peer_is_queried_while_the_vote_lock_is_held(
     assert (queried, primary.postgres.up) == (["postgres-0"], False)
 
 
-def test_a_vote_is_deferred_if_a_relevant_candidates_status_is_missing(world: World) -> None:
-    world.remember(BOUND)
-    world.observe(ME)
-    vote_handler = world.instance.vote_handler
+def test_a_vote_is_deferred_if_a_relevant_candidates_status_is_missing(standby: World) -> None:
+    vote_handler = standby.instance.vote_handler
     vote_handler.vote(Request(SIX))
     given = vote_handler._vote(Request(Epoch(8)), {})
     assert given == Silent("this vote now depends on the status of another candidate")
@@ -208,77 +212,63 @@ def replies(*each: Any) -> Callable[[str, Any], Any]:
     ],
 )
 def test_which_votes_win_an_election(
-    world: World, first: Any, second: Any, leads: int | None, why: str
+    standby: World, first: Any, second: Any, leads: int | None, why: str
 ) -> None:
-    world.remember(BOUND)
-    world.observe(ME)
-    world.others.reply = replies(first, second)
-    outcome = world.instance.campaign.run("its primary has failed")
+    standby.others.reply = replies(first, second)
+    outcome = standby.instance.campaign.run("its primary has failed")
     assert outcome.epoch == leads
     assert why in outcome.why
-    memory = world.instance.voter.record
+    memory = standby.instance.voter.record
     assert isinstance(memory, Record)
     assert (memory.asking, memory.promise) == (None, 16)
     assert (memory.leading, memory.closed) == ((16, -1) if leads else (-1, 16)), (
         "the epoch is either won or abandoned"
     )
-    assert world.actions.done == (["promote 16"] if leads else [])
+    assert standby.actions.done == (["promote 16"] if leads else [])
 
 
-def test_a_candidate_refused_for_a_low_epoch_retries_with_a_higher_one(world: World) -> None:
-    world.remember(BOUND)
-    world.observe(ME)
-
+def test_a_candidate_refused_for_a_low_epoch_retries_with_a_higher_one(standby: World) -> None:
     def reply(name: str, body: Any) -> Any:
         if body["epoch"] < 20:
             return {"refused": "this node has promised 20", "seen": 20}
         return {"granted": body["epoch"], "position": BEHIND}
 
-    world.others.reply = reply
-    assert world.instance.campaign.run("its primary has failed").epoch == 31
+    standby.others.reply = reply
+    assert standby.instance.campaign.run("its primary has failed").epoch == 31
 
 
-def test_a_candidate_that_votes_for_another_one_withdraws(world: World) -> None:
-    world.remember(BOUND)
-    world.observe(ME)
-
+def test_a_candidate_that_votes_for_another_one_withdraws(standby: World) -> None:
     def reply(name: str, body: Any) -> Any:
-        world.instance.vote_handler.vote(Request(Epoch(18)))
+        standby.instance.vote_handler.vote(Request(Epoch(18)))
         return {"refused": "this node has promised 18", "seen": 18}
 
-    world.others.reply = reply
-    outcome = world.instance.campaign.run("its primary has failed")
+    standby.others.reply = reply
+    outcome = standby.instance.campaign.run("its primary has failed")
     assert outcome.epoch is None
-    memory = world.instance.voter.record
+    memory = standby.instance.voter.record
     assert isinstance(memory, Record)
     assert (memory.promise, memory.holds) == (18, frozenset({18}))
-    assert world.actions.done == []
+    assert standby.actions.done == []
 
 
-def test_a_forced_election_needs_fewer_votes(world: World) -> None:
-    world.remember(BOUND)
-    world.observe(ME)
-    assert world.instance.campaign.run("forced by `ha unlock`", forced=1).epoch == 16
+def test_a_forced_election_needs_fewer_votes(standby: World) -> None:
+    assert standby.instance.campaign.run("forced by `ha unlock`", forced=1).epoch == 16
 
 
 @pytest.mark.parametrize(
     ("role", "ready_s", "epoch"), [("standby", 8, 16), ("standby", 13, None), ("stopped", 8, None)]
 )
-def test_an_election_lasts_while_its_voters_work_on_their_answers(world, role, ready_s, epoch):
-    world.remember(BOUND)
-    world.observe(ME)
-    world.others.say["postgres-2"], ready_at = (
-        NodeStatus("postgres-2", role, memory=BOUND),
-        world.now + ready_s,
+def test_an_election_lasts_while_its_voters_work_on_their_answers(standby, role, ready_s, epoch):
+    standby.others.say["postgres-2"] = NodeStatus("postgres-2", role, memory=BOUND)
+    ready_at = standby.now + ready_s
+    standby.others.reply = lambda *request: replies(None, BEHIND if standby.now > ready_at else NOT_YET)(
+        *request
     )
-    world.others.reply = lambda *request: replies(None, BEHIND if world.now > ready_at else NOT_YET)(*request)
-    assert world.instance.campaign.run("its primary has failed").epoch == epoch
+    assert standby.instance.campaign.run("its primary has failed").epoch == epoch
 
 
-def test_an_epoch_begins_at_the_counted_position_although_a_later_query_fails(world, monkeypatch):
-    world.remember(BOUND)
-    world.observe(ME)
-    world.others.reply, answers = replies(BEHIND, BEHIND), iter([ME])
-    monkeypatch.setattr(world.actions.sampler, "query_status", lambda: next(answers, None))
-    assert world.instance.campaign.run("its primary has failed").epoch == 16
-    assert [term.after for term in world.instance.voter.record.history] == [0, 50, 100]
+def test_an_epoch_begins_at_the_counted_position_although_a_later_query_fails(standby, monkeypatch):
+    standby.others.reply, answers = replies(BEHIND, BEHIND), iter([ME])
+    monkeypatch.setattr(standby.actions.sampler, "query_status", lambda: next(answers, None))
+    assert standby.instance.campaign.run("its primary has failed").epoch == 16
+    assert [term.after for term in standby.instance.voter.record.history] == [0, 50, 100]

@@ -9,6 +9,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -106,7 +107,7 @@ def addresses() -> Addresses:
 def make_servers(monkeypatch: pytest.MonkeyPatch, addresses: Addresses) -> Iterator[Callable[..., Servers]]:
     """Make instances that answer after the given seconds, or never for None. `epochs` overrides epoch 5."""
 
-    ended = threading.Event()
+    ended, opened = threading.Event(), ExitStack()
 
     def make(delays: dict[str, float | None], epochs: dict[str, str] | None = None) -> Servers:
         def ask(self: SqlSession, _: str, *, within_s: float, host: str, **__: Any) -> tuple[Any, ...]:
@@ -118,9 +119,10 @@ def make_servers(monkeypatch: pytest.MonkeyPatch, addresses: Addresses) -> Itera
             return row(who=name, epoch=(epochs or {}).get(name, "5"))
 
         monkeypatch.setattr(SqlSession, "ask", ask)
-        return Servers(SETTINGS, addresses)  # type: ignore[arg-type]
+        return opened.enter_context(closing(Servers(SETTINGS, addresses)))  # type: ignore[arg-type]
 
     yield make
+    opened.close()
     ended.set()
 
 
@@ -172,7 +174,6 @@ def test_a_silent_instance_delays_only_the_first_round(
     for _ in range(2):
         assert [bool(node.error) for node in instances.query_all()] == [False, False, True]
     assert time.monotonic() - began < servers.NODE_S
-    instances.close()
 
 
 def test_an_instance_that_answers_late_is_waited_for_again(make_servers: Callable[..., Servers]) -> None:
@@ -183,7 +184,6 @@ def test_an_instance_that_answers_late_is_waited_for_again(make_servers: Callabl
     instances.query_all()
     time.sleep(0.5)
     assert not any(node.error for node in instances.query_all())
-    instances.close()
 
 
 @pytest.mark.usefixtures("long_timeouts")
@@ -196,7 +196,6 @@ def test_a_new_primary_is_seen_without_waiting_for_the_dead_one(make_servers: Ca
     began = time.monotonic()
     assert instances.query_all()[1].epoch == 6
     assert time.monotonic() - began < servers.NODE_S
-    instances.close()
 
 
 @pytest.mark.usefixtures("long_timeouts")
@@ -208,13 +207,11 @@ def test_the_round_after_one_that_was_cut_short_queries_all_instances(
     instances.query_all()
     monkeypatch.setattr(servers, "SLICE_S", 60.0)
     assert not any(node.error for node in instances.query_all())
-    instances.close()
 
 
 def test_the_first_round_waits_for_all_instances(make_servers: Callable[..., Servers]) -> None:
     instances = make_servers({"postgres-0": 0, "postgres-1": 0.3, "postgres-2": 0.3})
     assert not any(node.error for node in instances.query_all())
-    instances.close()
 
 
 @pytest.mark.usefixtures("long_timeouts")
@@ -240,7 +237,6 @@ def test_a_promotion_or_a_deleted_pod_cuts_a_round_short(
     assert silent.error in ("no answer in time", "its name does not resolve")
     assert silent.gone is ("pod" in event)
     assert not any(node.error for node in others)
-    instances.close()
 
 
 class Postgres:
@@ -259,10 +255,8 @@ class Postgres:
 def test_a_closed_session_wakes_the_loop_exactly_once(
     make_servers: Callable[..., Servers], addresses: Addresses
 ) -> None:
-    instances, session = (
-        make_servers(dict.fromkeys(("postgres-0", "postgres-1", "postgres-2"), 0.0)),
-        Postgres(),
-    )
+    instances = make_servers(dict.fromkeys(("postgres-0", "postgres-1", "postgres-2"), 0.0))
+    session = Postgres()
     instances.query_all()
     instances._sessions["postgres-1"]._session = session  # type: ignore[assignment]
     assert not Wakeup().wait(0, instances.descriptors)
@@ -271,7 +265,6 @@ def test_a_closed_session_wakes_the_loop_exactly_once(
     addresses.gone = "postgres-1"
     instances.query_all()
     assert not Wakeup().wait(0, instances.descriptors)
-    instances.close()
 
 
 def test_only_the_sessions_on_the_primarys_former_address_are_terminated(

@@ -1,7 +1,9 @@
 from __future__ import annotations
 
-import threading
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+
+import pytest
 
 from ha.base.failpoints import Failpoints
 from ha.base.settings import Settings
@@ -48,35 +50,22 @@ def test_a_missing_record_beside_data_counts_as_lost_not_blank(settings: Setting
         assert memory.blank is empty
 
 
-def test_the_lock_serialises_decisions(settings: Settings) -> None:
-    voter, refused = Voter(settings), threading.Event()
-
+def lock_in_two_threads(voter: Voter) -> None:
     def second() -> None:
-        try:
-            with voter.locked(0.01):
-                pass
-        except Busy:
-            refused.set()
+        with voter.locked(0.01):
+            pass
 
-    with voter.locked():
-        other = threading.Thread(target=second)
-        other.start()
-        other.join()
-    assert refused.is_set()
+    with voter.locked(), ThreadPoolExecutor(1) as other:
+        other.submit(second).result()
+
+
+def test_the_lock_serialises_decisions(settings: Settings) -> None:
+    with pytest.raises(Busy):
+        lock_in_two_threads(Voter(settings))
 
 
 def test_the_failpoint_lock_off_disables_the_lock(settings: Settings) -> None:
-    voter, entered = mutant(settings, "lock-off"), threading.Event()
-
-    def second() -> None:
-        with voter.locked(0.01):
-            entered.set()
-
-    with voter.locked():
-        other = threading.Thread(target=second)
-        other.start()
-        other.join()
-    assert entered.is_set()
+    lock_in_two_threads(mutant(settings, "lock-off"))
 
 
 def test_stopping_postgresql_clears_the_role(settings: Settings) -> None:
