@@ -7,9 +7,9 @@ import pytest
 
 from ha.base.settings import Secrets
 from ha.commands import reconnect as command
-from ha.net.http import serve
 from ha.pgpool.api import reconnect_route
 from ha.postgres.sessions.sql import QueryFailed
+from ha.tests.local_http import serving
 
 
 def request(database):
@@ -20,9 +20,8 @@ def request(database):
 
 @pytest.fixture(scope="module")
 def port():
-    with serve(0, [reconnect_route(SimpleNamespace(request=request), "read")], "127.0.0.1") as server:
-        yield server.server_port
-        server.shutdown()
+    with serving([reconnect_route(SimpleNamespace(request=request), "read")]) as port:
+        yield port
 
 
 @pytest.mark.parametrize(

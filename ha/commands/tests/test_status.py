@@ -14,9 +14,10 @@ from rich.console import Console
 from ha.base.settings import Member, Pooled, Secrets, Settings
 from ha.base.tests.test_settings import GROUPS
 from ha.commands.status import Report, collect, decisions, find_problems, render, status
-from ha.net.http import Answer, Route, serve
+from ha.net.http import Answer, Route
 from ha.postgres.monitoring.status import CLOSED
 from ha.site.tests.test_decide import ACTIVE, STANDBY, THEIRS
+from ha.tests.local_http import serving
 
 GONE: dict[str, Any] = {"error": "no answer in 2 s"}
 
@@ -212,10 +213,8 @@ def test_problems_are_printed() -> None:
 @pytest.fixture
 def port() -> Iterator[int]:
     """A local HTTP server that serves a pooler agent's /status."""
-    server = serve(0, [Route("GET", "/status", lambda _: Answer(200, pool()), "tok")], "127.0.0.1")
-    yield server.server_port
-    server.shutdown()
-    server.server_close()
+    with serving([Route("GET", "/status", lambda _: Answer(200, pool()), "tok")]) as port:
+        yield port
 
 
 def settings(port: int, token: str) -> Settings:
@@ -239,10 +238,8 @@ def test_the_json_output_covers_all_instances_and_poolers(
 def test_a_pgbouncer_that_does_not_answer_is_a_problem(
     code: int, is_named: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    server = serve(0, [Route("GET", "/pooled", lambda _: Answer(code, {}), "tok")], "127.0.0.1")
-    status(replace(settings(server.server_port, "tok"), pooled=Pooled(6432, 100, 10)), as_json=True)
-    server.shutdown()
-    server.server_close()
+    with serving([Route("GET", "/pooled", lambda _: Answer(code, {}), "tok")]) as port:
+        status(replace(settings(port, "tok"), pooled=Pooled(6432, 100, 10)), as_json=True)
     why = json.loads(capsys.readouterr().out)["why"]
     assert any("PgBouncer does not answer" in message for message in why) is is_named
 
@@ -263,10 +260,8 @@ def test_an_unapplied_declaration_is_a_warning() -> None:
 def test_decisions_of_all_instances_are_printed_in_time_order(capsys: pytest.CaptureFixture[str]) -> None:
     results = iter([[{"at": "2", "what": "lead 4"}], [{"at": "1", "what": "notice"}], None])
     route = Route("GET", "/decisions", lambda _: Answer(200, {"decisions": next(results)}), "tok")
-    server = serve(0, [route], "127.0.0.1")
-    code = decisions(replace(settings(server.server_port, "tok"), members=(Member("127.0.0.1"),) * 3))
-    server.shutdown()
-    server.server_close()
+    with serving([route]) as port:
+        code = decisions(replace(settings(port, "tok"), members=(Member("127.0.0.1"),) * 3))
     out, err = capsys.readouterr()
     assert out.splitlines() == ["1 127 notice", "2 127 lead 4"]
     assert (code, err.count("did not return its decisions")) == (1, 1)

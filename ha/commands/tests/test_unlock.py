@@ -15,11 +15,12 @@ from ha.base.tests.test_settings import RAW
 from ha.commands import status, unlock
 from ha.commands.unlock_advice import unlock_advice
 from ha.failover.unlock import decide_unlock
-from ha.net.http import Answer, Route, serve
+from ha.net.http import Answer, Route
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Lost, Record, Term
 from ha.quorum.recovery import Unlock
 from ha.quorum.vote_record import quorum_of
+from ha.tests.local_http import serving
 
 SETTINGS = Settings.parse(RAW, Secrets(read_token="read", peer_token="peer"), me="postgres-0")
 MINE = NodeStatus("postgres-0", "standby", 2, 100, settled=True, memory=Record(Epoch(4), Epoch(4)))
@@ -58,12 +59,10 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> Iterator[Agent]:
         fake.received.append(body)
         return fake.answer
 
-    server = serve(0, [Route("POST", "/unlock", answer, "peer")], host="127.0.0.1")
-    fake.settings = replace(SETTINGS, agent_port=server.server_address[1])
-    monkeypatch.setattr(unlock, "collect", lambda settings: status.Report(tuple(fake.accounts), (), ()))
-    yield fake
-    server.shutdown()
-    server.server_close()
+    with serving([Route("POST", "/unlock", answer, "peer")]) as port:
+        fake.settings = replace(SETTINGS, agent_port=port)
+        monkeypatch.setattr(unlock, "collect", lambda settings: status.Report(tuple(fake.accounts), (), ()))
+        yield fake
 
 
 def test_unlock_warns_of_data_loss_and_does_nothing_unless_the_name_is_typed(

@@ -8,8 +8,9 @@ import pytest
 from ha.base.settings import Member, Secrets, Settings
 from ha.failover.failover_log import MAX_ENTRIES, Failover, Failovers, merged
 from ha.failover.phases import Phases
-from ha.net.http import Answer, Route, serve
+from ha.net.http import Answer, Route
 from ha.quorum.record import Epoch
+from ha.tests.local_http import serving
 
 TOOK = {"won": 0.25, "total": 0.25}
 
@@ -64,15 +65,11 @@ def test_peers_still_know_a_failover_after_its_winner_is_gone(settings: Settings
         requested.append("failovers")
         return Answer(200, {"failovers": [one.to_json() for one in winner.known]})
 
-    server = serve(0, [Route("GET", "/failovers", respond, "t")], "127.0.0.1")
-    # Two peers share one address, so the second response is a duplicate and must change nothing.
-    members = (Member("127.0.0.1"), settings.self_member, Member("127.0.0.1"))
-    other._settings = replace(
-        settings, members=members, agent_port=server.server_port, secrets=Secrets(read_token="t")
-    )
-    other.fetch(members[::2])
-    server.shutdown()
-    server.server_close()
+    with serving([Route("GET", "/failovers", respond, "t")]) as port:
+        # Two peers share one address, so the second response is a duplicate and must change nothing.
+        members = (Member("127.0.0.1"), settings.self_member, Member("127.0.0.1"))
+        other._settings = replace(settings, members=members, agent_port=port, secrets=Secrets(read_token="t"))
+        other.fetch(members[::2])
     other._pollers[members[0]].close()
     other.fetch(members[::2])
     assert requested == ["failovers"] * 2
@@ -81,9 +78,7 @@ def test_peers_still_know_a_failover_after_its_winner_is_gone(settings: Settings
 
 
 def test_an_older_agent_without_the_route_is_ignored(settings: Settings) -> None:
-    server = serve(0, [], "127.0.0.1")
-    fetching = Failovers(replace(settings, members=(Member("127.0.0.1"),), agent_port=server.server_port))
-    fetching.fetch([Member("127.0.0.1")])
-    server.shutdown()
-    server.server_close()
+    with serving([]) as port:
+        fetching = Failovers(replace(settings, members=(Member("127.0.0.1"),), agent_port=port))
+        fetching.fetch([Member("127.0.0.1")])
     assert fetching.known == ()

@@ -12,6 +12,7 @@ from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_credentials import mounted
 from ha.base.tests.test_settings import RAW
 from ha.net.http import Answer, HttpStatusError, RequestError, Response, Route, call, serve
+from ha.tests.local_http import serving
 
 ROUTES = [
     Route("GET", "/open", lambda _: Answer(200, "hello")),
@@ -23,10 +24,8 @@ ROUTES = [
 
 @pytest.fixture(scope="module")
 def url() -> Iterator[str]:
-    server = serve(0, ROUTES, host="127.0.0.1", others=["postgres-1.x"])
-    yield f"http://127.0.0.1:{server.server_address[1]}"
-    server.shutdown()
-    server.server_close()
+    with serving(ROUTES, others=["postgres-1.x"]) as port:
+        yield f"http://127.0.0.1:{port}"
 
 
 @pytest.mark.parametrize(
@@ -62,21 +61,19 @@ def test_the_server_listens_on_ipv6_too_if_the_kernel_has_it(monkeypatch: pytest
     both = socket.has_dualstack_ipv6()
     for has_ipv6 in {both, False}:
         monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda has_ipv6=has_ipv6: has_ipv6)
-        server = serve(0, ROUTES)
-        port = server.server_address[1]
-        for address in ["127.0.0.1", *(["[::1]"] if has_ipv6 else [])]:
-            assert requests.get(f"http://{address}:{port}/open", timeout=60).text == "hello\n"
-        server.shutdown()
-        server.server_close()
+        with serve(0, ROUTES) as server:
+            port = server.server_port
+            for address in ["127.0.0.1", *(["[::1]"] if has_ipv6 else [])]:
+                assert requests.get(f"http://{address}:{port}/open", timeout=60).text == "hello\n"
+            server.shutdown()
 
 
 @pytest.mark.parametrize(("sent", "status"), [("ключ ą🔑", 200), ("ключ ą", 401)])
 def test_a_token_may_contain_non_ascii_characters(sent: str, status: int) -> None:
     accepted = Accepted(Secrets(peer_token="ключ ą🔑"), "peer_token")
-    with serve(0, [Route("POST", "/echo", lambda body: Answer(200, body), accepted)], "127.0.0.1") as server:
-        settings = Settings.parse({**RAW, "agent_port": server.server_port}, Secrets(peer_token=sent), "p-1")
+    with serving([Route("POST", "/echo", lambda body: Answer(200, body), accepted)]) as port:
+        settings = Settings.parse({**RAW, "agent_port": port}, Secrets(peer_token=sent), "p-1")
         assert call("POST", settings, "127.0.0.1", "echo", 5, {"x": 1}).status_code == status
-        server.shutdown()
 
 
 @pytest.mark.parametrize(("order", "token"), [(None, "reads"), ({"x": 1}, "orders")])
@@ -84,21 +81,19 @@ def test_the_client_ignores_proxy_settings_and_picks_the_right_token(
     monkeypatch: pytest.MonkeyPatch, order: object, token: str
 ) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
-    with serve(0, [Route("POST", "/echo", lambda body: Answer(200, body), token)], "127.0.0.1") as server:
+    with serving([Route("POST", "/echo", lambda body: Answer(200, body), token)]) as port:
         secrets = Secrets(read_token="reads", peer_token="orders")
-        settings = Settings.parse({**RAW, "agent_port": server.server_port}, secrets, me="postgres-1")
+        settings = Settings.parse({**RAW, "agent_port": port}, secrets, me="postgres-1")
         assert call("POST", settings, "127.0.0.1", "echo", 5, order).json() == order
-        server.shutdown()
 
 
 def test_a_request_is_repeated_with_the_previous_token_during_a_rotation(tmp_path: Path) -> None:
     secrets = mounted(tmp_path, peer_token="old")
     (tmp_path / "peer-token").write_text("new")
     secrets.renew()
-    with serve(0, [Route("POST", "/echo", lambda body: Answer(200, body), "old")], "127.0.0.1") as server:
-        settings = Settings.parse({**RAW, "agent_port": server.server_port}, secrets, me="postgres-1")
+    with serving([Route("POST", "/echo", lambda body: Answer(200, body), "old")]) as port:
+        settings = Settings.parse({**RAW, "agent_port": port}, secrets, me="postgres-1")
         assert call("POST", settings, "127.0.0.1", "echo", 5, {"x": 1}).json() == {"x": 1}
-        server.shutdown()
 
 
 @pytest.mark.parametrize(

@@ -14,10 +14,11 @@ from prometheus_client.parser import text_string_to_metric_families
 from ha.backup.installation import Installation, Standing
 from ha.backup.installation_report import identity_family
 from ha.decider.requests import Reply
-from ha.net.http import PREFIX, Route, metrics_text, registry, serve
+from ha.net.http import PREFIX, Route, metrics_text, registry
 from ha.node import api
 from ha.node.api import families as node_families
 from ha.postgres.monitoring.status import NodeStatus
+from ha.tests.local_http import serving
 from ha.tests.stand_ins import World
 
 
@@ -30,13 +31,11 @@ def scraped() -> Iterator[requests.Response]:
         return [GaugeMetricFamily(f"{PREFIX}lag_bytes", "How far behind.", value=next(expected))]
 
     made = registry(families)
-    server = serve(0, [Route("GET", "/metrics", lambda _: metrics_text(made), "tok")], "127.0.0.1")
-    url, headers = f"http://127.0.0.1:{server.server_port}/metrics", {"Authorization": "Bearer tok"}
-    assert requests.get(url, timeout=60).status_code == 401
-    requests.get(url, headers=headers, timeout=60)
-    yield requests.get(url, headers=headers, timeout=60)
-    server.shutdown()
-    server.server_close()
+    with serving([Route("GET", "/metrics", lambda _: metrics_text(made), "tok")]) as port:
+        url, headers = f"http://127.0.0.1:{port}/metrics", {"Authorization": "Bearer tok"}
+        assert requests.get(url, timeout=60).status_code == 401
+        requests.get(url, headers=headers, timeout=60)
+        yield requests.get(url, headers=headers, timeout=60)
 
 
 def test_metrics_are_computed_at_each_scrape_and_have_the_prometheus_content_type(

@@ -14,7 +14,6 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import GROUPS
-from ha.net.http import serve
 from ha.pgpool import agent as agent_module
 from ha.pgpool.agent import Agent
 from ha.pgpool.api import families, routes
@@ -22,6 +21,7 @@ from ha.pgpool.children import Usage
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_reconcile import nodes, view
 from ha.pgpool.tests.test_servers import RAW
+from ha.tests.local_http import serving
 
 SETTINGS = Settings.parse(RAW | {"port": 5432, "agent_port": 1, **GROUPS}, Secrets(), "pool-a")
 HEADERS = {"Authorization": "Bearer tok"}
@@ -65,10 +65,8 @@ def pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Agen
     monkeypatch.setattr(agent_module, "DRAIN_S", 0)
     agent = Agent(SETTINGS, tmp_path)
     agent.pool.facts = STALE
-    server = serve(0, routes(agent.pool, "tok"), "127.0.0.1")
-    yield agent, f"http://127.0.0.1:{server.server_port}"
-    server.shutdown()
-    server.server_close()
+    with serving(routes(agent.pool, "tok")) as port:
+        yield agent, f"http://127.0.0.1:{port}"
 
 
 @pytest.mark.parametrize(("method", "path"), [("GET", "/metrics"), ("GET", "/status"), ("POST", "/wake")])
