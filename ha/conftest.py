@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -8,6 +9,7 @@ import pytest
 
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import RAW
+from ha.tests.local_postgres import Postgres, local_postgres
 
 if TYPE_CHECKING:
     from ha.tests.stand_ins import World
@@ -27,3 +29,10 @@ def world(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> World:
     from ha.tests.stand_ins import World
 
     return World(settings, monkeypatch)
+
+
+@pytest.fixture(scope="module")
+def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
+    """A real PostgreSQL that the tests of one module share."""
+    with local_postgres(new_database) as found:
+        yield found

@@ -34,6 +34,7 @@ from ha.quorum.record import GENESIS, NEVER, Epoch, Record, Term
 from ha.quorum.vote import Granted, Request
 from ha.tests import local_postgres
 from ha.tests.stand_ins import Others
+from ha.tests.waiting import until
 
 WITHIN_S = 20
 USER = "postgres" if os.getuid() == 0 else None
@@ -49,15 +50,6 @@ wal_receiver_status_interval = 1s
 synchronous_standby_names = 'ANY 1 ("postgres-0", "postgres-1", "postgres-2")'
 synchronous_commit = local
 """
-
-
-def until(true: Callable[[], Any]) -> Any:
-    """Poll until the result is true, and return it."""
-    deadline = time.monotonic() + WITHIN_S
-    while not (found := true()):
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-    return found
 
 
 class Postgres:

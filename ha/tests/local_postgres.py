@@ -35,30 +35,45 @@ class Postgres:
         found.autocommit = True
         return found
 
+    def query(self, statement: str, dbname: str = "postgres", values: Any = None) -> list[Any]:
+        """Run SQL in a new session of the superuser, and return the rows."""
+        with closing(self.connect(dbname)) as session:
+            return rows(session, statement, values)
+
     def log_in(self, user: str, password: str, dbname: str) -> psycopg2.extensions.connection:
         return psycopg2.connect(host="127.0.0.1", port=self.port, user=user, password=password, dbname=dbname)
 
 
+def rows(session: psycopg2.extensions.connection, statement: str, values: Any = None) -> list[Any]:
+    """Run SQL, and return the rows."""
+    with session.cursor() as cursor:
+        cursor.execute(statement, values)
+        return cursor.fetchall() if cursor.description else []
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return listener.getsockname()[1]
+
+
 @contextmanager
-def local_postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    """Run a server in a new temporary folder."""
+def local_postgres(new_database: Callable[[Path], None], *parameters: str) -> Iterator[Postgres]:
+    """Run a server in a new temporary folder. Each parameter is `name=value`."""
     # PostgreSQL refuses to run as root, and other users cannot read pytest's temporary folders.
     user = "postgres" if os.getuid() == 0 else None
     folder, binaries = Path(tempfile.mkdtemp(prefix="ha-pg-")), BINARIES[-1].parent
     if user:
         shutil.chown(folder, user)
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        port = int(listener.getsockname()[1])
+    port = free_port()
     data = folder / "data"
     new_database(data)
     options = ("fsync=off", "listen_addresses=127.0.0.1", f"port={port}", f"unix_socket_directories={folder}")
-    flags = [part for option in options for part in ("-c", option)]
+    flags = [part for option in (*options, *parameters) for part in ("-c", option)]
     with (folder / "log").open("w") as log:
         process = subprocess.Popen([binaries / "postgres", "-D", data, *flags], user=user, stderr=log)
     found = Postgres(folder, port)
     try:
-        _await(found)
+        await_session(found.connect).close()
         yield found
     finally:
         process.send_signal(signal.SIGINT)  # "fast": does not wait for clients
@@ -114,11 +129,12 @@ def unacknowledged_commit(
     commit.result()
 
 
-def _await(postgres: Postgres) -> None:
-    deadline = time.monotonic() + START_S
+def await_session(connect: Callable[[], Any], within_s: float = START_S) -> psycopg2.extensions.connection:
+    """Connect to a server that is starting."""
+    deadline = time.monotonic() + within_s
     while True:
         try:
-            return postgres.connect().close()
+            return connect()
         except psycopg2.OperationalError:
             if time.monotonic() > deadline:
                 raise

@@ -6,7 +6,6 @@ import json
 import os
 import re
 import shutil
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -21,7 +20,8 @@ from ha.databases.declared import Declared
 from ha.postgres.config.additions import Additions
 from ha.postgres.config.files import Admission
 from ha.quorum.record import Epoch
-from ha.tests.local_postgres import START_S, Postgres, local_postgres
+from ha.tests.local_postgres import START_S, Postgres, local_postgres, rows
+from ha.tests.waiting import until
 from synth.settings.load import load
 
 SETS = (
@@ -89,16 +89,12 @@ class Instance:
 
     def reload(self) -> None:
         self._adapt_files()
-        before, deadline = self.query("SELECT pg_conf_load_time()"), time.monotonic() + START_S
+        before = self.query("SELECT pg_conf_load_time()")
         self.query("SELECT pg_reload_conf()")
-        while self.query("SELECT pg_conf_load_time()") == before:
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        until(lambda: self.query("SELECT pg_conf_load_time()") != before, START_S)
 
     def query(self, sql: str) -> list[tuple[Any, ...]]:
-        with self.session.cursor() as cursor:
-            cursor.execute(sql)
-            return list(cursor.fetchall()) if cursor.description else []
+        return rows(self.session, sql)
 
     def admits(self, user: str, dbname: str = "shop", sslmode: str = "disable", **more: str) -> bool:
         login = {

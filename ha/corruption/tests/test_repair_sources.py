@@ -21,8 +21,9 @@ from ha.corruption.tests.test_repair_decision import EPOCH, P0, P1, P2, cluster
 from ha.corruption.verify_copy import invalid_files
 from ha.postgres.cloning import clone, clone_replay, private_server, source_queries
 from ha.postgres.data_directory import Volume
-from ha.tests.local_cluster import CONFIG, USER, Postgres, until
+from ha.tests.local_cluster import CONFIG, USER, Postgres
 from ha.tests.local_postgres import BINARIES
+from ha.tests.waiting import until
 
 pytestmark = pytest.mark.full
 NEEDS_PGBACKREST = pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")

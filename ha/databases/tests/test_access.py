@@ -18,12 +18,12 @@ from ha.databases.access import group_name
 from ha.databases.access_catalog import RESTORED, read_objects
 from ha.databases.access_rules import PRIVILEGES, Target
 from ha.databases.declared import Database, Declared, Role
-from ha.databases.tests.test_create_and_alter import World, postgres, world
+from ha.databases.tests.test_create_and_alter import World, world
 from ha.loader.ownership import read_ownership
 from ha.loader.session import Session
 from ha.move import state
 
-__all__ = ["postgres", "world"]
+__all__ = ["world"]
 pytestmark = pytest.mark.full
 
 OBJECTS = """

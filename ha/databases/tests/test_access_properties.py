@@ -15,9 +15,9 @@ import psycopg2.errors
 import pytest
 
 from ha.databases.declared import Role
-from ha.databases.tests.test_access import declared, grant_as_release_0_14, postgres, shop, world
+from ha.databases.tests.test_access import declared, grant_as_release_0_14, shop, world
 
-__all__ = ["postgres", "shop", "world"]
+__all__ = ["shop", "world"]
 pytestmark = pytest.mark.full
 
 SETUP = """

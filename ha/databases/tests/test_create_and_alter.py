@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
-from pathlib import Path
 
 import psycopg2
 import psycopg2.extensions
@@ -25,7 +24,7 @@ from ha.move import state as move_state
 from ha.net.kubernetes import KubernetesApi
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
-from ha.tests.local_postgres import Postgres, local_postgres
+from ha.tests.local_postgres import Postgres
 
 PRIMARY = NodeStatus("postgres-1", "primary", leads=Epoch(4))
 ODD = "o'd\"d %s {} -é"
@@ -65,9 +64,7 @@ class World:
         self.databases.follow(PRIMARY)
 
     def query(self, statement: str, dbname: str = "postgres") -> list[tuple[object, ...]]:
-        with closing(self.postgres.connect(dbname)) as session, session.cursor() as cursor:
-            cursor.execute(statement)
-            return cursor.fetchall() if cursor.description else []
+        return self.postgres.query(statement, dbname)
 
     def lets_in(self, user: str, password: str, dbname: str) -> str:
         """Try to log in, and return `yes` or the server's error."""
@@ -76,12 +73,6 @@ class World:
         except psycopg2.OperationalError as error:
             return str(error).strip().rsplit("FATAL:  ", 1)[-1]
         return "yes"
-
-
-@pytest.fixture(scope="module")
-def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    with local_postgres(new_database) as found:
-        yield found
 
 
 @pytest.fixture

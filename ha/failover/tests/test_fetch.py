@@ -9,7 +9,8 @@ from ha.postgres.monitoring.status import Gone, NodeStatus
 from ha.postgres.replication import receivers
 from ha.quorum.record import GENESIS, NEVER, Epoch, Position, Term
 from ha.quorum.timeline import continues
-from ha.tests.local_cluster import local_cluster, until
+from ha.tests.local_cluster import local_cluster
+from ha.tests.waiting import until
 
 FIRST, SECOND = Term(Epoch(0), 0, 1), Term(Epoch(2), 100, 2)
 

@@ -17,7 +17,8 @@ from ha.postgres.wal import replay_backlog
 from ha.postgres.wal.replay_backlog import ReplayBacklog
 from ha.postgres.wal.tests.test_wal_end import write
 from ha.quorum.record import Epoch, Position
-from ha.tests.local_cluster import Cluster, local_cluster, until
+from ha.tests.local_cluster import Cluster, local_cluster
+from ha.tests.waiting import until
 
 TWO = Epoch(2)
 

@@ -9,7 +9,6 @@ import atexit
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
@@ -27,7 +26,8 @@ from ha.databases.declared import Database, Declared, Role
 from ha.databases.platform_tables import APPLIED
 from ha.move.context import Context, Platform
 from ha.move.mover import Mover
-from ha.tests.local_postgres import BINARIES
+from ha.tests import waiting
+from ha.tests.local_postgres import BINARIES, free_port, rows
 
 USER = "postgres" if os.getuid() == 0 else None
 ADMIN_PASSWORD = "the source's: \\secret"
@@ -109,13 +109,6 @@ class Server:
         return not refusal(lambda: self.log_in().close())
 
 
-def rows(session: psycopg2.extensions.connection, statement: str) -> list[Any]:
-    """Run SQL, and return the rows."""
-    with session.cursor() as cursor:
-        cursor.execute(statement)
-        return cursor.fetchall() if cursor.description else []
-
-
 def refusal(attempt: Callable[[], object]) -> str:
     """Return the database error of an attempt, or ""."""
     try:
@@ -127,10 +120,7 @@ def refusal(attempt: Callable[[], object]) -> str:
 
 def until(condition: Callable[[], object]) -> None:
     """Wait until the condition holds."""
-    deadline = time.monotonic() + WITHIN_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    waiting.until(condition, WITHIN_S, every_s=0.05)
 
 
 @cache
@@ -154,10 +144,7 @@ def _new_folder() -> Path:
 def server(side: str, standby_of: Server | None = None, copy_of: Path | None = None) -> Iterator[Server]:
     """Run a new server for the SOURCE or the TARGET. `copy_of` is a data directory to start from."""
     folder = _new_folder()
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        port = listener.getsockname()[1]
-    made = Server(Path(os.environ.get(f"MOVE_{side}_BIN") or BINARIES[-1].parent), folder, port)
+    made = Server(Path(os.environ.get(f"MOVE_{side}_BIN") or BINARIES[-1].parent), folder, free_port())
     data = f"--pgdata={folder}/data"
     try:
         if standby_of:

@@ -4,7 +4,8 @@ from contextlib import closing
 
 import pytest
 
-from ha.move.tests.servers import refusal, rows
+from ha.move.tests.servers import refusal
+from ha.tests.local_postgres import rows
 from ha.tests.planted_functions import PLACES, calls, planted
 
 pytestmark = pytest.mark.full

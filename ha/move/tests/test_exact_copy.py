@@ -10,8 +10,9 @@ from ha.databases.declared import Database
 from ha.move.initial_copy import InitialCopy
 from ha.move.scope import MoveError, Session
 from ha.move.source import LOGIN_S
-from ha.move.tests.servers import ADMIN_PASSWORD, refusal, rows, server, until
+from ha.move.tests.servers import ADMIN_PASSWORD, refusal, server, until
 from ha.move.tests.test_move_with_servers import LEDGER, LEFTOVERS, at_step
+from ha.tests.local_postgres import rows
 
 pytestmark = pytest.mark.full
 

@@ -14,7 +14,8 @@ from ha.databases.declared import Database
 from ha.move import source_fence
 from ha.move.scope import MoveError
 from ha.move.switch import Switch
-from ha.move.tests.servers import ADMIN_PASSWORD, refusal, rows, server, until
+from ha.move.tests.servers import ADMIN_PASSWORD, refusal, server, until
+from ha.tests.local_postgres import rows
 
 pytestmark = pytest.mark.full
 
@@ -28,6 +29,7 @@ CREATE TABLE report.own (id int PRIMARY KEY); ALTER TABLE report.own OWNER TO re
 GRANT SELECT ON report.own TO shop;
 {LEDGER};
 CREATE TYPE mood AS ENUM ('ok', 'sad');
+CREATE FUNCTION format(text, name, name) RETURNS text RETURN 'not the built-in function';
 CREATE TABLE kinds (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, entry int REFERENCES ledger, how mood, r float8,
     twice int GENERATED ALWAYS AS (id * 2) STORED, at timestamptz, price money, doc json, name text);
 INSERT INTO kinds (entry, how, r, at, price, doc, name)

@@ -14,17 +14,13 @@ from dataclasses import replace
 import psycopg2
 import pytest
 
-from ha.move.tests.servers import PASSWORDS, USER, refusal, rows, until
+from ha.move.tests.servers import PASSWORDS, USER, refusal, until
 from ha.move.tests.test_move_with_servers import LEDGER, at_step, ids
 from ha.pgpool.move_relay import Destination
 from ha.pgpool.move_route import RelayProcess, destination
+from ha.tests.local_postgres import free_port, rows
 
 pytestmark = pytest.mark.full
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
 
 
 def is_open(port):

@@ -7,8 +7,9 @@ import pytest
 
 from ha.databases.declared import Role
 from ha.move.state import State
-from ha.move.tests.servers import PASSWORDS, rows
+from ha.move.tests.servers import PASSWORDS
 from ha.move.tests.test_move_with_servers import LEDGER, LEFTOVERS, ids
+from ha.tests.local_postgres import rows
 
 pytestmark = pytest.mark.full
 

@@ -32,6 +32,7 @@ from ha.net.hosts_file import (
     render_hosts,
     resolve,
 )
+from ha.tests.waiting import until
 
 KNOWN = LookupResult("10.0.0.1")
 SILENCE = LookupResult(error="no name server answers", failed=True)
@@ -144,10 +145,9 @@ def test_dns_failures_do_not_matter_for_names_in_the_file(
     names = Names(MEMBERS, lambda: None, Hosts(path), servers)
     names.start()
     servers.addresses["postgres-0.x"], servers.hangs = "10.0.0.4", {"postgres-1.x"}
-    deadline = time.monotonic() + 60
-    while names.of("postgres-0").address != "10.0.0.4" or names.of("postgres-1").began is None:
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    until(
+        lambda: names.of("postgres-0").address == "10.0.0.4" and names.of("postgres-1").began is not None, 60
+    )
     time.sleep(0.4)
     assert path.read_text().split("postgres-0.x")[0].split()[-1] == "10.0.0.4"
     assert (names.of("postgres-1").began is not None, names.dns_is_failing) == (True, False)

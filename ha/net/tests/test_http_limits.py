@@ -8,8 +8,10 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from ha.net import http_limits
-from ha.net.http import Answer, Route, serve
+from ha.net.http import Answer, Route
 from ha.net.http_limits import MAX_BODY
+from ha.tests.local_http import serving
+from ha.tests.waiting import until
 
 POST = b"POST /size HTTP/1.1\r\nHost: x\r\n"
 PATIENCE_S = 30
@@ -23,9 +25,8 @@ def port() -> Iterator[int]:
         Route("GET", "/open", lambda _: Answer(200, "hello")),
         Route("POST", "/locked", lambda _: Answer(200, "never"), token="secret"),
     ]
-    with serve(0, routes, host="127.0.0.1") as server:
-        yield server.server_port
-        server.shutdown()
+    with serving(routes) as port:
+        yield port
 
 
 def rest(client: socket.socket) -> str:
@@ -146,10 +147,7 @@ def test_an_endless_request_is_closed(
         if goes_on:
             threading.Thread(target=dribble, args=(client.sendall, ended), daemon=True).start()
         assert statuses(rest(client)) == status
-        deadline = time.monotonic() + PATIENCE_S
-        while any("process_request_thread" in thread.name for thread in threading.enumerate()):
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        until(lambda: all("process_request_thread" not in t.name for t in threading.enumerate()), PATIENCE_S)
         ended.set()
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import socket
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
@@ -22,6 +21,7 @@ from ha.net.identity import IdentityCheck, Reply, identity_route
 from ha.net.kubernetes import ApiError
 from ha.net.pod_addresses import PodAddresses
 from ha.net.promotion_feed import PromotionFeed
+from ha.tests.waiting import until
 
 OLD, NEW = "127.0.59.1", "127.0.59.2"
 ZERO = parse().members[0]
@@ -181,13 +181,6 @@ class Cluster:
     def wait_for(self, expected: LookupResult) -> None:
         until(lambda: replace(self.names.of(ZERO.name), began=None) == expected)
         assert Hosts(self._hosts).known[ZERO.host] == (expected.address or ABSENT)
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
 
 
 @pytest.fixture

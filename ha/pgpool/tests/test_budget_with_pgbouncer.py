@@ -23,7 +23,7 @@ from ha.pgpool import pgbouncer_process
 from ha.pgpool.pgbouncer_process import Pgbouncer
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.tests.busy_clients import busy_clients
-from ha.tests.local_postgres import local_postgres
+from ha.tests.local_postgres import local_postgres, rows
 
 BINARY = shutil.which("pgbouncer")
 pytestmark = [pytest.mark.full, pytest.mark.skipif(not BINARY, reason="PgBouncer 1.24 is not on PATH")]
@@ -32,14 +32,8 @@ TENANTS = [f"tenant{number}" for number in range(8)]
 TOTAL = 30
 
 
-def sql(session, statement):
-    with session.cursor() as cursor:
-        cursor.execute(statement)
-        return cursor.fetchall() if cursor.description else []
-
-
 def keep(home):
-    keep_lookup_roles(home, dict(sql(home, VERIFIERS)), lambda *_: iter(()))
+    keep_lookup_roles(home, dict(rows(home, VERIFIERS)), lambda *_: iter(()))
     with home.cursor() as cursor:
         keep_pool_login(cursor)
 
@@ -49,11 +43,11 @@ def server(new_database):
     with local_postgres(new_database) as server:
         with closing(server.connect()) as session:
             for name in ("monitor", "shop", "shop_2", "report", *TENANTS):
-                sql(session, f"CREATE ROLE {name} LOGIN PASSWORD 'secret'")
+                rows(session, f"CREATE ROLE {name} LOGIN PASSWORD 'secret'")
             for name in ("repmgr", ODD, *TENANTS):
-                sql(session, f"CREATE DATABASE {psycopg2.extensions.quote_ident(name, session)}")
+                rows(session, f"CREATE DATABASE {psycopg2.extensions.quote_ident(name, session)}")
         with closing(server.connect("repmgr")) as home:
-            sql(home, "CREATE SCHEMA kube_flask")
+            rows(home, "CREATE SCHEMA kube_flask")
             keep(home)
         yield server
 
@@ -98,7 +92,7 @@ class Pooler(Pgbouncer):
 
     def run(self, user, database, statement="SELECT 1"):
         with closing(self.log_in(user, database)) as session:
-            return sql(session, statement)
+            return rows(session, statement)
 
 
 @contextmanager
@@ -155,7 +149,7 @@ def becomes(server, condition):
     query = "SELECT usename, count(*) FROM pg_stat_activity WHERE client_addr IS NOT NULL GROUP BY 1"
     deadline = time.monotonic() + 30
     with closing(server.connect()) as session:
-        while not condition(found := dict(sql(session, query))):
+        while not condition(found := dict(rows(session, query))):
             assert time.monotonic() < deadline, found
             time.sleep(0.1)
 
@@ -174,7 +168,7 @@ def test_tenants_that_are_visited_in_turn_give_their_connections_back(server, po
     with ThreadPoolExecutor(20) as threads, closing(server.connect()) as session:
         for tenant in TENANTS[:6]:
             list(threads.map(pooler.run, ["shop"] * 20, [tenant] * 20, ["SELECT pg_sleep(1.5)"] * 20))
-            [(held,)] = sql(session, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'shop'")
+            [(held,)] = rows(session, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'shop'")
             assert held <= TOTAL
 
 
@@ -201,7 +195,7 @@ def test_a_name_that_is_not_utf8_does_not_break_the_console(pooler):
 
 def test_a_primary_without_the_lookup_role_is_served_and_the_role_is_adopted_later(server, monkeypatch):
     with closing(server.connect("repmgr")) as home:
-        sql(home, f'DROP OWNED BY "{LOOKUP}"; DROP ROLE "{LOOKUP}"')
+        rows(home, f'DROP OWNED BY "{LOOKUP}"; DROP ROLE "{LOOKUP}"')
         with pooler_for(server, monkeypatch) as pooler, saturated(pooler, [("shop", "postgres")], 25):
             becomes(server, lambda held: held.get("shop") == 20 and held.get("monitor") in (1, 2))
             keep(home)
@@ -214,11 +208,11 @@ def test_a_primary_without_the_lookup_role_is_served_and_the_role_is_adopted_lat
 def test_a_lookup_role_answers_only_while_it_has_a_password_of_monitor(server):
     query, twin = "SELECT usename FROM kube_flask.pool_lookup('shop')", f"{LOOKUP}.twin"
     with closing(server.connect("repmgr")) as home:
-        sql(home, """CREATE ROLE "monitor.twin" LOGIN PASSWORD 'other'""")
+        rows(home, """CREATE ROLE "monitor.twin" LOGIN PASSWORD 'other'""")
         keep(home)
         with closing(server.log_in(twin, "other", "repmgr")) as session:
-            assert sql(session, query) == [("shop",)]
-            sql(home, 'DROP ROLE "monitor.twin"')
-            assert sql(session, query) == []
+            assert rows(session, query) == [("shop",)]
+            rows(home, 'DROP ROLE "monitor.twin"')
+            assert rows(session, query) == []
         keep(home)
-        assert twin not in dict(sql(home, VERIFIERS))
+        assert twin not in dict(rows(home, VERIFIERS))

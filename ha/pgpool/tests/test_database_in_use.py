@@ -15,9 +15,9 @@ from ha.pgpool import recycling
 from ha.pgpool.pgbouncer_control import Upstream
 from ha.pgpool.recycling import Recycler
 from ha.pgpool.tests import test_budget_with_pgbouncer as budgets
-from ha.pgpool.tests.test_budget_with_pgbouncer import HERE, sql
+from ha.pgpool.tests.test_budget_with_pgbouncer import HERE
 from ha.tests.busy_clients import busy_clients
-from ha.tests.local_postgres import await_row
+from ha.tests.local_postgres import await_row, rows
 
 pytestmark, server, pooler = budgets.pytestmark, budgets.server, budgets.pooler
 STATEMENTS = [
@@ -32,7 +32,7 @@ NUMBERS = itertools.count()
 def direct(server, role):
     with closing(server.log_in(role, "secret", "postgres")) as session:
         session.autocommit = True
-        yield partial(sql, session)
+        yield partial(rows, session)
 
 
 @pytest.fixture
@@ -50,9 +50,9 @@ def database(server, pooler):
             pass
 
     with closing(server.connect()) as session, ThreadPoolExecutor(1) as thread:
-        sql(session, "ALTER ROLE shop CREATEDB; ALTER ROLE report CREATEDB")
+        rows(session, "ALTER ROLE shop CREATEDB; ALTER ROLE report CREATEDB")
         recycler.check()
-        sql(session, f"CREATE DATABASE {name} OWNER shop")
+        rows(session, f"CREATE DATABASE {name} OWNER shop")
         running = thread.submit(run)
         yield name
         stop.set()
@@ -73,12 +73,12 @@ def test_busy_clients_keep_their_database_and_their_connections(server, pooler, 
 def test_an_idle_client_counts_until_it_leaves(server, pooler, database, statement):
     with direct(server, "shop") as owner:
         with closing(pooler.log_in("shop_2", database)) as idle:
-            sql(idle, "SELECT 1")
+            rows(idle, "SELECT 1")
             # The recycler sees the new database meanwhile, which must not count as a change.
             time.sleep(2)
             with pytest.raises(psycopg2.errors.ObjectInUse):
                 owner(statement.format(database))
-            assert sql(idle, "SELECT 1") == [(1,)]
+            assert rows(idle, "SELECT 1") == [(1,)]
         owner(statement.format(database))
 
 
@@ -88,14 +88,14 @@ def test_a_change_is_not_applied_while_a_drop_waits(server, pooler, database):
         ThreadPoolExecutor(1) as thread,
         direct(server, "shop") as owner,
     ):
-        [(pid,)] = sql(idle, "SELECT pg_backend_pid()")
+        [(pid,)] = rows(idle, "SELECT pg_backend_pid()")
         drop = thread.submit(owner, f"DROP DATABASE {database}")
         await_row(server, "SELECT FROM pg_locks WHERE locktype = 'object' AND mode = 'AccessExclusiveLock'")
         with direct(server, "shop_2") as role:
             role("ALTER ROLE shop_2 SET work_mem = '7MB'")
         assert isinstance(drop.exception(), psycopg2.errors.ObjectInUse)
         await_row(server, f"SELECT WHERE NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid})")
-        assert sql(idle, "SHOW work_mem") == [("7MB",)]
+        assert rows(idle, "SHOW work_mem") == [("7MB",)]
 
 
 def test_a_client_can_copy_its_own_database(pooler, database):
@@ -106,7 +106,7 @@ def test_a_client_can_copy_its_own_database(pooler, database):
 
 def test_force_drops_a_database_with_clients(server, pooler, database):
     with closing(pooler.log_in("shop", database)) as idle, direct(server, "shop") as owner:
-        sql(idle, "SELECT 1")
+        rows(idle, "SELECT 1")
         owner(f"DROP DATABASE {database} WITH (FORCE)")
 
 

@@ -3,9 +3,8 @@
 import os
 import sys
 
-from ha.base.process import Heartbeat
-from ha.pgpool.process import READ, Pgpool, has_read_its_files
-from ha.pgpool.tests.test_process import SETTINGS, eventually
+from ha.pgpool.process import READ, has_read_its_files
+from ha.pgpool.tests.test_process import eventually, scripted
 
 SLOW_START = f"""#!{sys.executable} -IS
 import signal, time
@@ -23,10 +22,7 @@ while True:
 
 
 def test_a_reload_before_the_handler_is_installed_happens_afterwards(tmp_path):
-    program = tmp_path / "stand-in"
-    program.write_text(SLOW_START)
-    program.chmod(0o755)
-    pool = Pgpool(SETTINGS, tmp_path, Heartbeat(), str(program))
+    pool = scripted(tmp_path, SLOW_START)
     pool.ensure_running(0, ["up"])
     try:
         eventually((tmp_path / "started").exists)

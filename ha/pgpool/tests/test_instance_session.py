@@ -25,14 +25,8 @@ Sql = Callable[[str], Any]
 
 @pytest.fixture(scope="module")
 def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    def named(data: Path) -> None:
-        new_database(data)
-        with (data / "postgresql.conf").open("a") as conf:
-            conf.write(
-                "cluster_name = 'postgres-0'\nmax_connections = 8\nsuperuser_reserved_connections = 4\n"
-            )
-
-    with local_postgres(named) as found:
+    parameters = "cluster_name=postgres-0", "max_connections=8", "superuser_reserved_connections=4"
+    with local_postgres(new_database, *parameters) as found:
         with closing(found.connect()) as admin:
             admin.cursor().execute("CREATE ROLE monitor LOGIN PASSWORD 'm' IN ROLE pg_monitor")
             admin.cursor().execute("CREATE DATABASE repmgr")

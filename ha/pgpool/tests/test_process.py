@@ -8,8 +8,8 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -18,6 +18,7 @@ from ha.base.process import Heartbeat, restart_in_s
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import GROUPS
 from ha.pgpool.process import Pgpool, _forward, orphaned_segments, pcp_processes
+from ha.tests.waiting import until
 
 # Reset SIGINT, because a process that a script starts in the background inherits it as ignored.
 STAND_IN = """#!/usr/bin/env -S --default-signal=INT sh
@@ -32,28 +33,25 @@ wait
 """
 RAW = {"cluster": "c", "members": ["postgres-0.x"], "pools": "p", "sync_standbys": 0, "port": 5432}
 SETTINGS = Settings.parse(RAW | {"agent_port": 1, **GROUPS}, Secrets(), "")
+eventually = partial(until, within_s=60)
+
+
+def scripted(folder: Path, script: str) -> Pgpool:
+    """Return a Pgpool that runs this script in place of pgpool."""
+    program = folder / "stand-in"
+    program.write_text(script)
+    program.chmod(0o755)
+    return Pgpool(SETTINGS, folder, Heartbeat(), str(program))
 
 
 @pytest.fixture
 def pgpool(tmp_path: Path) -> Iterator[Pgpool]:
     """Run a script that, like pgpool, has a child process and reads pgpool_status."""
-    program = tmp_path / "stand-in"
-    program.write_text(STAND_IN)
-    program.chmod(0o755)
-    pool = Pgpool(SETTINGS, tmp_path, Heartbeat(), str(program))
+    pool = scripted(tmp_path, STAND_IN)
     pool.ensure_running(0, ["up", "down"])
     eventually(lambda: (tmp_path / "child").exists())
     yield pool
     pool.stop()
-
-
-def eventually(check: object) -> None:
-    """Wait up to a minute for `check` to become true."""
-    assert callable(check)
-    deadline = time.monotonic() + 60
-    while not check():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def alive(tmp_path: Path) -> bool:
@@ -73,10 +71,7 @@ while True:
 
 
 def test_requesting_children_sends_sigchld(tmp_path: Path) -> None:
-    program = tmp_path / "stand-in"
-    program.write_text(SIGCHLD_SCRIPT)
-    program.chmod(0o755)
-    pool = Pgpool(SETTINGS, tmp_path, Heartbeat(), str(program))
+    pool = scripted(tmp_path, SIGCHLD_SCRIPT)
     pool.request_children()  # harmless before the start
     pool.ensure_running(0, ["up"])
     eventually((tmp_path / "ready").exists)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 
 import psycopg2.errors
 import pytest
@@ -16,16 +14,10 @@ from ha.postgres.monitoring.status_query import STATUS
 from ha.postgres.server import Server
 from ha.postgres.sessions import sql
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
-from ha.tests.local_postgres import Postgres, local_postgres
+from ha.tests.local_postgres import Postgres
 
 PID = "SELECT pg_backend_pid()"
 RUNS = "SELECT sum(generic_plans) FROM pg_prepared_statements"
-
-
-@pytest.fixture(scope="module")
-def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    with local_postgres(new_database) as found:
-        yield found
 
 
 def test_a_query_is_prepared_once_in_each_session(postgres: Postgres) -> None:

@@ -69,9 +69,7 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
 
 
 def query(postgres: Postgres, statement: str) -> list[Any]:
-    with closing(postgres.connect()) as session, session.cursor() as cursor:
-        cursor.execute(statement)
-        return [value for (value,) in cursor.fetchall()] if cursor.description else []
+    return [value for (value,) in postgres.query(statement)]
 
 
 def test_each_table_is_analyzed_once_without_blocking_clients(

@@ -41,12 +41,7 @@ def primary(new_database) -> Iterator[Postgres]:
 
 @pytest.fixture
 def publisher(new_database) -> Iterator[Postgres]:
-    def create(data) -> None:
-        new_database(data)
-        with (data / "postgresql.conf").open("a") as file:
-            file.write("wal_level = logical\n")
-
-    with local_postgres(create) as server:
+    with local_postgres(new_database, "wal_level=logical") as server:
         sql(server, f"{TABLE}; CREATE PUBLICATION p FOR TABLE orders")
         yield server
 

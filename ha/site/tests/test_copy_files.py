@@ -8,7 +8,7 @@ import pytest
 
 from ha.postgres.wal.wal_names import parse_lsn
 from ha.site.copy_files import is_consistent, last_commit, wal_end
-from ha.tests.local_postgres import BINARIES, local_postgres
+from ha.tests.local_postgres import BINARIES, local_postgres, rows
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(not BINARIES, reason="PostgreSQL is not installed")]
 
@@ -24,9 +24,7 @@ def test_the_last_commit_is_read_from_the_wal_and_a_fresh_backup_is_not_consiste
     with local_postgres(new_database) as server, closing(server.connect()) as session:
 
         def ask(query):
-            with session.cursor() as cursor:
-                cursor.execute(query)
-                return cursor.fetchone()[0]
+            return rows(session, query)[0][0]
 
         data = server.folder / "data"
         ask("SELECT pg_create_physical_replication_slot('keeps_wal', true)")

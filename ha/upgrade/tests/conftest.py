@@ -1,8 +1,4 @@
-from contextlib import closing
-
 import pytest
-
-from ha.tests.local_postgres import local_postgres
 
 
 class Queries:
@@ -15,12 +11,9 @@ class Queries:
         return self.run(f"SET search_path = pg_catalog, pg_temp; {sql}", dbname, values)
 
     def run(self, sql, dbname="postgres", values=None):
-        with closing(self.postgres.connect(dbname)) as session, session.cursor() as cursor:
-            cursor.execute(sql, values)
-            return cursor.fetchall() if cursor.description else []
+        return self.postgres.query(sql, dbname, values)
 
 
 @pytest.fixture(scope="module")
-def server(new_database):
-    with local_postgres(new_database) as postgres:
-        yield Queries(postgres)
+def server(postgres):
+    return Queries(postgres)

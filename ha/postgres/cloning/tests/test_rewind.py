@@ -18,7 +18,6 @@ from ha.postgres.cloning.source_queries import checkpoint_source
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
-from ha.tests.local_postgres import local_postgres
 
 
 def control(checkpoint):
@@ -58,12 +57,6 @@ def test_a_rewind_fails_if_it_leaves_diverged_wal(
     monkeypatch.setattr("ha.postgres.cloning.rewind.run_copy", lambda *_, **__: output)
     with pytest.raises(CommandFailed, match=output) if fails else nullcontext():
         rewind(SETTINGS, volume, SETTINGS.members[0], lambda: None, FORK)
-
-
-@pytest.fixture(scope="module")
-def postgres(new_database):
-    with local_postgres(new_database) as found:
-        yield found
 
 
 @pytest.mark.parametrize("why", [None, "the pod is terminating"])

@@ -50,9 +50,7 @@ def test_a_backend_is_terminated_only_after_its_commit_is_acknowledged(new_datab
         pid, before = session.info.backend_pid, counted()
         with unacknowledged_commit(postgres, session, "CREATE TABLE hidden ()"):
             assert not terminate(pid, Reason.DEAD_CLIENT, "its client is unreachable")
-            with closing(postgres.connect()) as other, other.cursor() as cursor:
-                cursor.execute(f"{END_SESSIONS} AND pid = %s", (["postgres"], pid))
-                assert cursor.fetchall() == [(True,)]
+            assert postgres.query(f"{END_SESSIONS} AND pid = %s", values=(["postgres"], pid)) == [(True,)]
         assert (counted(), caplog.messages) == (before, [])
         assert terminate(pid, Reason.DEAD_CLIENT, "its client is unreachable")
         with pytest.raises(psycopg2.OperationalError):

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import os
 import resource
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from pathlib import Path
 
 import psycopg2.errors
 import pytest
@@ -17,7 +16,7 @@ from ha.postgres.config.derived_parameters import QueryLimits
 from ha.postgres.limits import container_memory, query_memory
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.limits.query_memory import Backend, Budget, QueryMemory, lowered_limits, to_terminate
-from ha.tests.local_postgres import Postgres, await_row, local_postgres, standby_of, unacknowledged_commit
+from ha.tests.local_postgres import Postgres, await_row, standby_of, unacknowledged_commit
 
 BUDGET = Budget(limit=2000 * MB, shared=400 * MB, configured=1000 * MB)
 """1500 MB are for queries. The ceiling is at 1775 MB, and an emergency begins at 1880."""
@@ -116,12 +115,6 @@ class Limited:
         self.used_mb, self.per_process_mb = used_mb, per_process_mb
         with as_owner_of(self.pid):
             self._memory.run_once()
-
-
-@pytest.fixture(scope="module")
-def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    with local_postgres(new_database) as found:
-        yield found
 
 
 def length(session, megabytes: int) -> int:

@@ -9,10 +9,9 @@ from __future__ import annotations
 import os
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from pathlib import Path
 from typing import Any
 
 import psycopg2
@@ -37,7 +36,7 @@ from ha.postgres.monitoring.health import Sampler
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.vote_record import Voter
 from ha.tests import stand_ins
-from ha.tests.local_postgres import Postgres, await_row, local_postgres, standby_of
+from ha.tests.local_postgres import Postgres, await_row, standby_of
 from ha.tests.stand_ins import FIVE
 
 READ = "SELECT count(*) FROM pg_locks WHERE relation = 'queue'::regclass AND granted"
@@ -45,16 +44,9 @@ WAITING = "SELECT count(*) FROM pg_locks WHERE relation = 'queue'::regclass AND 
 
 
 @pytest.fixture(scope="module")
-def primary(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    with local_postgres(new_database) as found:
-        run(found, "CREATE TABLE queue (n int); CREATE ROLE repmgr SUPERUSER LOGIN")
-        yield found
-
-
-def run(server: Postgres, statement: str) -> Any:
-    with closing(server.connect()) as session, session.cursor() as cursor:
-        cursor.execute(statement)
-        return cursor.fetchall() if cursor.description else None
+def primary(postgres: Postgres) -> Postgres:
+    postgres.query("CREATE TABLE queue (n int); CREATE ROLE repmgr SUPERUSER LOGIN")
+    return postgres
 
 
 @contextmanager
@@ -131,19 +123,19 @@ def test_tables_are_locked_on_the_primary_while_the_standby_reads_them(
     standby: Standby, primary: Postgres
 ) -> None:
     standby.look()
-    assert run(primary, READ) == [(0,)]
+    assert primary.query(READ) == [(0,)]
     with reading(primary):
         standby.look()
         standby.look()
-        assert run(primary, READ) == [(2,)]
+        assert primary.query(READ) == [(2,)]
         standby.look(receives=False)
-        assert run(primary, READ) == [(1,)]
+        assert primary.query(READ) == [(1,)]
         standby.look()
         standby.look("primary")
-        assert run(primary, READ) == [(1,)]
+        assert primary.query(READ) == [(1,)]
         standby.look()
     standby.look()
-    assert run(primary, READ) == [(0,)]
+    assert primary.query(READ) == [(0,)]
 
 
 def test_without_the_setting_a_reader_does_not_block_the_primary(standby: Standby, primary: Postgres) -> None:
@@ -152,7 +144,7 @@ def test_without_the_setting_a_reader_does_not_block_the_primary(standby: Standb
         standby.locks_tables = QueryLimits().locks_tables
         standby.look()
         standby.look()
-    run(primary, "BEGIN; LOCK TABLE queue NOWAIT; COMMIT")
+    primary.query("BEGIN; LOCK TABLE queue NOWAIT; COMMIT")
 
 
 @pytest.mark.full
@@ -164,36 +156,36 @@ def test_an_old_transaction_is_terminated_only_if_it_holds_back_vacuum(
     primary: Postgres, feedback: str, isolation: str, is_terminated: bool
 ) -> None:
     with standby_of(primary) as real, closing(real.connect()) as reader:
-        run(real, f"ALTER SYSTEM SET hot_standby_feedback = {feedback}")
-        run(real, "SELECT pg_reload_conf()")
+        real.query(f"ALTER SYSTEM SET hot_standby_feedback = {feedback}")
+        real.query("SELECT pg_reload_conf()")
         await_row(real, f"SELECT WHERE current_setting('hot_standby_feedback') = '{feedback}'")
         reader.cursor().execute(f"BEGIN ISOLATION LEVEL {isolation}; SELECT 1")
-        assert run(real, TERMINATE_OLD) == []
+        assert real.query(TERMINATE_OLD) == []
         terminated = [(reader.info.backend_pid, "postgres", "postgres", True)]
-        assert run(real, TERMINATE_OLD.replace("'1 h'", "'0 s'")) == (terminated if is_terminated else [])
+        assert real.query(TERMINATE_OLD.replace("'1 h'", "'0 s'")) == (terminated if is_terminated else [])
 
 
 def test_a_schema_change_does_not_wait_for_a_standby(standby: Standby, primary: Postgres) -> None:
     with reading(primary):
         standby.look()
     with ThreadPoolExecutor(1) as pool:
-        change = pool.submit(run, primary, "ALTER TABLE queue ADD COLUMN IF NOT EXISTS more int")
-        while run(primary, WAITING) == [(0,)]:
+        change = pool.submit(primary.query, "ALTER TABLE queue ADD COLUMN IF NOT EXISTS more int")
+        while primary.query(WAITING) == [(0,)]:
             time.sleep(0.01)
         assert not change.done()
         standby.look()
         change.result(5)
     with reading(primary):
         standby.look()
-        assert run(primary, READ) == [(1,)], "the next change may follow"
+        assert primary.query(READ) == [(1,)], "the next change may follow"
 
 
 def test_drop_database_does_not_wait_for_a_standby(standby: Standby, primary: Postgres) -> None:
-    run(primary, "CREATE DATABASE old")
+    primary.query("CREATE DATABASE old")
     with reading(primary, "pg_class", "old"):
         standby.look()
     with ThreadPoolExecutor(1) as pool:
-        drop = pool.submit(run, primary, "DROP DATABASE old")
+        drop = pool.submit(primary.query, "DROP DATABASE old")
         while not drop.done():
             standby.look()
         drop.result()

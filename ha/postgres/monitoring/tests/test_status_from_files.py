@@ -7,7 +7,6 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -25,7 +24,8 @@ from ha.postgres.monitoring.status_from_files import (
     status_from_wal,
 )
 from ha.postgres.wal.wal_names import parse_lsn
-from ha.tests.local_postgres import BINARIES
+from ha.tests.local_postgres import BINARIES, await_session
+from ha.tests.waiting import until
 
 READY = {
     "Minimum recovery ending location": "0/64",
@@ -120,20 +120,13 @@ def crashed() -> Iterator[Crashed]:
     shutil.rmtree(folder)
 
 
-def _connected(server: Crashed) -> psycopg2.extensions.connection:
-    deadline = time.monotonic() + 10
-    while True:
-        try:
-            return server.connect()
-        except psycopg2.OperationalError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.05)
-
-
 def _import_with_savepoints(server: Crashed) -> int:
     """Crash after a checkpoint, during a transaction with 100 savepoints. Return the flush LSN."""
-    with server.runs(), closing(_connected(server)) as importing, closing(server.connect()) as other:
+    with (
+        server.runs(),
+        closing(await_session(server.connect, 10)) as importing,
+        closing(server.connect()) as other,
+    ):
         with importing.cursor() as cursor:
             cursor.execute("CREATE TABLE imported (id int)")
             for number in range(100):
@@ -163,16 +156,13 @@ def test_the_wal_end_is_found_after_a_crash_in_a_transaction_with_many_savepoint
     flushed = _import_with_savepoints(crashed)
     (crashed.data / "standby.signal").touch()
     with crashed.runs() as postmaster:
-        deadline, found, server = (
-            time.monotonic() + 10,
-            None,
-            StatusFromFiles("postgres-1", crashed.data, tmp_path),
-        )
-        while found is None and time.monotonic() < deadline:
+        server = StatusFromFiles("postgres-1", crashed.data, tmp_path)
+
+        def read():
             _show_processes(postmaster, tmp_path)
-            found = server.read()
-            time.sleep(0.1)
+            return server.read()
+
+        found = until(read, within_s=10, every_s=0.1)
         with pytest.raises(psycopg2.OperationalError, match="not yet accepting connections"):
             crashed.connect()
-    assert found is not None
     assert (found.role, found.settled, found.lsn) == ("standby", True, flushed)

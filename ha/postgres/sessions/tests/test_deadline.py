@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from pathlib import Path
 
 import psycopg2
 import psycopg2.errors
@@ -17,13 +16,7 @@ import pytest
 from ha.base.settings import Settings
 from ha.postgres import replication
 from ha.postgres.limits.standby_queries import TableLocks
-from ha.tests.local_postgres import Postgres, local_postgres
-
-
-@pytest.fixture(scope="module")
-def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    with local_postgres(new_database) as found:
-        yield found
+from ha.tests.local_postgres import Postgres
 
 
 @pytest.fixture

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from contextlib import closing
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
 from ha.postgres.slots import abandoned_slots
 from ha.postgres.slots.abandoned_slots import GB, InactiveSlot, slot_warning, slot_warnings
-from ha.tests.local_postgres import local_postgres
+from ha.tests.local_postgres import local_postgres, rows
 
 ADDED_IN_17 = """
 CREATE VIEW public.pg_replication_slots AS
@@ -39,17 +40,12 @@ def test_a_slot_is_named_if_it_holds_something_back(slot: InactiveSlot, expected
 
 
 def test_the_statement_in_the_warning_drops_the_slot(new_database, monkeypatch) -> None:
-    def create(data) -> None:
-        new_database(data)
-        (data / "postgresql.auto.conf").write_text("wal_level = logical\n")
-
-    def poll(sql, values=None):
-        with session.cursor() as cursor:
-            cursor.execute(sql, values)
-            return cursor.fetchall() if cursor.description else []
-
     monkeypatch.setattr(abandoned_slots, "GRACE_S", 0)
-    with local_postgres(create) as postgres, closing(postgres.connect()) as session:
+    with (
+        local_postgres(new_database, "wal_level=logical") as postgres,
+        closing(postgres.connect()) as session,
+    ):
+        poll = partial(rows, session)
         if session.server_version < 170000:
             poll(ADDED_IN_17)
         for name in ("left_behind", "node_1000_epoch_5"):
