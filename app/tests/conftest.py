@@ -1,78 +1,44 @@
 """Fixtures that run the application on SQLite, and on a local PostgreSQL if one is installed."""
 
-import os
 import shutil
-import signal
-import subprocess
-import tempfile
-import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from flask import Flask
 from flask.testing import FlaskClient
-from sqlalchemy import Engine, create_engine, make_url, text
-from sqlalchemy.exc import OperationalError, ProgrammingError
+from sqlalchemy import Engine, make_url, text
+from sqlalchemy.exc import ProgrammingError
 
 from app import create_app, db, drain
 from app.migrate import upgrade
 from app.settings import Settings
+from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
 
-BINARIES = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
 ENGINES = ["sqlite", "postgresql"] if BINARIES else ["sqlite"]
-START_S = 120
 New = Callable[[Path], None]
 
 
 @pytest.fixture(scope="session")
 def server(new_database: New) -> Iterator[str]:
-    with running(new_database) as url:
-        yield url
+    with local_postgres(new_database) as postgres:
+        yield url_of(postgres)
 
 
 @pytest.fixture(scope="session")
 def standby(new_database: New) -> Iterator[str]:
     """A server in recovery, like a standby whose primary is down."""
-    with running(new_database, "standby.signal") as url:
-        yield url
+
+    def in_recovery(data: Path) -> None:
+        new_database(data)
+        (data / "standby.signal").touch()
+
+    with local_postgres(in_recovery) as postgres:
+        yield url_of(postgres)
 
 
-@contextmanager
-def running(new_database: New, *signals: str) -> Iterator[str]:
-    # PostgreSQL refuses to run as root, and other users cannot read pytest's temporary folders.
-    user = "postgres" if os.getuid() == 0 else None
-    folder = Path(tempfile.mkdtemp(prefix="todo-pg-"))
-    data, binaries = folder / "data", BINARIES[-1].parent
-    if user:
-        shutil.chown(folder, user)
-    new_database(data)
-    for name in signals:
-        (data / name).touch()
-    options = ["-c", "fsync=off", "-c", "listen_addresses=", "-c", f"unix_socket_directories={folder}"]
-    with (folder / "log").open("w") as log:
-        process = subprocess.Popen([binaries / "postgres", "-D", data, *options], user=user, stderr=log)
-    url = f"postgresql+psycopg2://postgres@/postgres?host={folder}"
-    try:
-        answers(url)
-        yield url
-    finally:
-        process.send_signal(signal.SIGINT)  # "fast": does not wait for clients
-        process.wait(START_S)
-        shutil.rmtree(folder)
-
-
-def answers(url: str) -> None:
-    engine, deadline = create_engine(url), time.monotonic() + START_S
-    while True:
-        try:
-            with engine.connect():
-                break
-        except OperationalError:
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
-    engine.dispose()
+def url_of(postgres: Postgres) -> str:
+    return f"postgresql+psycopg2://postgres@/postgres?host={postgres.folder}&port={postgres.port}"
 
 
 @pytest.fixture(params=ENGINES)

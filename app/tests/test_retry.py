@@ -5,7 +5,6 @@ import re
 import socket
 import threading
 import time
-from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
@@ -23,6 +22,7 @@ from app.deadline import Deadlines
 from app.models import KEY_LENGTH, Outcome, Todo
 from app.request_queue import Queue
 from app.settings import Settings
+from ha.tests import waiting
 
 URL = "/api/todos"
 KEY = {"Idempotency-Key": "one"}
@@ -175,18 +175,11 @@ def test_requests_are_admitted_in_order_up_to_the_number_of_slots() -> None:
     ask(0)
     for number in range(1, 4):
         threading.Thread(target=ask, args=(number,), daemon=True).start()
-        eventually(lambda number=number: len(queue._waiting) == number)
+        waiting.until(lambda number=number: len(queue._waiting) == number, within_s=10)
     for number in range(1, 4):
         assert order == list(range(number))
         queue.leave()
-        eventually(lambda number=number: len(order) == number + 1)
-
-
-def eventually(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 10
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+        waiting.until(lambda number=number: len(order) == number + 1, within_s=10)
 
 
 def test_a_request_that_times_out_frees_its_place_in_the_queue() -> None:
@@ -220,7 +213,7 @@ def test_a_request_is_refused_if_its_expected_wait_is_too_long(took_s: list[floa
     assert queue.enter(until)
     for number in (1, 2):
         threading.Thread(target=queue.enter, args=(until,), daemon=True).start()
-        eventually(lambda number=number: len(queue._waiting) == number)
+        waiting.until(lambda number=number: len(queue._waiting) == number, within_s=10)
     queue.answered_in(7)
     queue.answered_in(7)
     assert waits(queue) is let_in

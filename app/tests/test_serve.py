@@ -5,7 +5,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,24 +16,12 @@ import requests
 from app import gunicorn_conf
 from app.gunicorn_conf import plain, quiet
 from app.settings import Settings
+from ha.tests.local_postgres import free_port
+from ha.tests.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 START_S = 120
 DRAIN_S = 1
-
-
-def eventually(check: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + START_S
-    while not check():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
-def free_port() -> int:
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        port: int = free.getsockname()[1]
-        return port
 
 
 @dataclass(frozen=True)
@@ -63,7 +51,7 @@ def serving(folder: Path) -> Iterator[Server]:
     }
     process = subprocess.Popen([sys.executable, "-m", "app", "serve"], env=environ, cwd=folder)
     try:
-        eventually(lambda: status(url, "/readyz") == 200)
+        until(lambda: status(url, "/readyz") == 200, START_S, every_s=0.05)
         yield Server(process, url, f"http://127.0.0.1:{metrics_port}/metrics")
     finally:
         process.send_signal(signal.SIGQUIT)
@@ -136,7 +124,7 @@ def clients_that_do_not_close_hold_up_no_probe(server: Server) -> None:
 def sigterm_is_unready_first_and_serves_until_it_stops(server: Server) -> None:
     began = time.monotonic()
     server.process.send_signal(signal.SIGTERM)
-    eventually(lambda: status(server.url, "/readyz") == 503)
+    until(lambda: status(server.url, "/readyz") == 503, START_S, every_s=0.05)
     answer = requests.get(server.url + "/api/todos", timeout=60)
     assert (answer.status_code, answer.headers["Connection"]) == (200, "close")
     assert server.process.wait(START_S) == 0
