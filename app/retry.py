@@ -38,7 +38,11 @@ PRUNE_EVERY, PRUNE_LIMIT = 50, 100
 TRANSIENT = ("57P01", "57P02", "57P03", "53300", *db.STANDBY_ERRORS)
 """SQLSTATEs of a server that is shutting down, starting, out of connections, or no longer primary."""
 ATTEMPT_S = 3.0
-"""Timeout of one attempt. After it, the connection is closed and the transaction is retried under the same key."""
+"""An attempt may take this long, plus the time that its request has already taken.
+
+Then the connection is closed and the transaction is retried under the same key. PgBouncer discards the server
+connection of an abandoned transaction, so with a fixed timeout a slow primary would spend its time on logins.
+"""
 STALE_S = 1.0
 """A request that has queued for this long runs only if its client is still connected."""
 INSERT_OUTCOME = text(
@@ -117,7 +121,7 @@ def _retry(turn: _Turn, work: Callable[[Session], Result], *, writes: bool) -> R
     for tries in itertools.count():
         tried = time.monotonic()
         try:
-            result = _try(work, writes=writes)
+            result = _try(work, ATTEMPT_S + tried - turn.queued_at, writes=writes)
         except SQLAlchemyError as error:
             pause = pause_s(tries)
             if not is_transient(error) or time.monotonic() + pause > g.until:
@@ -136,9 +140,9 @@ def _retry(turn: _Turn, work: Callable[[Session], Result], *, writes: bool) -> R
     raise AssertionError
 
 
-def _try(work: Callable[[Session], Result], *, writes: bool) -> Result:
+def _try(work: Callable[[Session], Result], timeout_s: float, *, writes: bool) -> Result:
     engine: Engine = current_app.extensions["db"].kw["bind"]
-    with engine.connect() as connection, _deadline(connection):
+    with engine.connect() as connection, _deadline(connection, timeout_s):
         with db.committed(connection) as session:
             result = work(session)
         g.wrote, g.now = writes, connection.info.get(db.KNOWN)
@@ -146,12 +150,12 @@ def _try(work: Callable[[Session], Result], *, writes: bool) -> Result:
 
 
 @contextmanager
-def _deadline(connection: Connection) -> Iterator[None]:
+def _deadline(connection: Connection, timeout_s: float) -> Iterator[None]:
     if connection.dialect.name == "sqlite" or not g.waits:
         yield
         return
     descriptor = cast("Any", connection.connection.dbapi_connection).fileno()
-    with current_app.extensions["deadlines"].closing(descriptor, min(g.until, time.monotonic() + ATTEMPT_S)):
+    with current_app.extensions["deadlines"].closing(descriptor, min(g.until, time.monotonic() + timeout_s)):
         yield
 
 

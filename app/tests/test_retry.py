@@ -94,6 +94,13 @@ def lost() -> OperationalError:
     return OperationalError("COMMIT", None, Lost("server closed the connection"), connection_invalidated=True)
 
 
+def test_a_write_that_outlasts_the_first_attempt_succeeds_once(client, monkeypatch):
+    monkeypatch.setattr(retry, "ATTEMPT_S", 0.2)
+    monkeypatch.setattr(db, "COMMIT", f"SELECT pg_sleep(0.5); {db.COMMIT}")
+    assert client.post(URL, json=MILK).status_code == 201
+    assert stored(client.application) == 1
+
+
 def test_a_commit_whose_response_was_lost_is_not_repeated(
     client: FlaskClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
