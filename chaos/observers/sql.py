@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import psycopg2
+from psycopg2.extensions import cursor
 
 from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.events import PoolView, Sample
@@ -20,6 +21,10 @@ from chaos.observers import recorder
 
 EVERY_S = 0.2
 REFRESH_S = 1.0
+ABANDON_S = 10.0
+"""A connection is replaced when its login or query has taken this long."""
+DETECT_UNREACHABLE = {"tcp_user_timeout": 1000, "keepalives_idle": 1, "keepalives_interval": 1}
+"""The kernel closes a connection within 2 s if packets are lost. A slow server's kernel still acknowledges them."""
 POOL_STATUS_QUERY = "SHOW POOL_HEALTH_CHECK_STATS"
 """Reads each backend's status and role from pgpool's shared memory (0.4 ms).
 
@@ -34,22 +39,34 @@ class QueryFailed(Exception):
 
 
 class Line(recorder.Line):
-    """A connection to one server that is reopened after an error. Use it from one thread at a time."""
+    """A connection to one server that is reopened after an error. Use it from one thread at a time.
+
+    A timeout leaves the login or query running, and the next query waits for it and discards its result. A new login
+    after each timeout would take the CPU that a slow server needs to recover.
+    """
 
     def __init__(self, endpoint: Endpoint, login: Login, within_s: float = 1.0) -> None:
         """`within_s` is the timeout of each query, including the time to connect."""
-        super().__init__(parameters([endpoint], login))
+        super().__init__(parameters([endpoint], login) | DETECT_UNREACHABLE)
         self._within_s = within_s
+        self._abandon_at = 0.0
+        # psycopg2 fails a running query if its cursor is garbage-collected.
+        self._cursor: cursor | None = None
 
     def query(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
-        """Run a query and return its rows. After an error or a timeout it raises, and the next query reconnects."""
+        """Run a query and return its rows. Raises QueryFailed after an error or a timeout."""
         deadline = time.monotonic() + self._within_s
         try:
-            cursor = self.open(deadline)
-            recorder.run(cursor, deadline, statement, *values)
-            return cursor.fetchall()
+            if self._conn is None:
+                self._abandon_at = time.monotonic() + ABANDON_S
+                self._conn = psycopg2.connect(**self._keywords, async_=1)
+            recorder.settle(self._conn, deadline)
+            self._abandon_at, self._cursor = time.monotonic() + ABANDON_S, self._conn.cursor()
+            recorder.run(self._cursor, deadline, statement, *values)
+            return self._cursor.fetchall()
         except TimeoutError:
-            self.close()
+            if time.monotonic() >= self._abandon_at:
+                self.close()
             raise QueryFailed(f"no answer in {self._within_s:g} s") from None
         except psycopg2.Error as error:
             self.close()

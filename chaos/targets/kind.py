@@ -108,7 +108,7 @@ SELECT ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::in
 
 @dataclass(frozen=True)
 class Monitor:
-    """Queries all instances or all poolers concurrently, each on a new connection."""
+    """Queries all instances or all poolers concurrently."""
 
     host: str
     members: Sequence[str]
@@ -121,8 +121,19 @@ class Monitor:
         return Line(Endpoint(self.host, port), self.login, within_s=ANSWER_S)
 
     def servers(self) -> list[Server]:
-        """Query every instance for its role and replication state."""
-        return at_once([partial(self._server, member) for member in self.members])
+        """Query every instance for its role and replication state, each on a new connection."""
+        with self.polling() as servers:
+            return servers()
+
+    @contextmanager
+    def polling(self) -> Iterator[Callable[[], list[Server]]]:
+        """Yield a function like `servers` that keeps its sessions, so that its logins do not slow down a failover."""
+        with ExitStack() as stack:
+            lines = {
+                member: stack.enter_context(self.line(member_port(member, self.first_port)))
+                for member in self.members
+            }
+            yield lambda: at_once([partial(self._server, member, line) for member, line in lines.items()])
 
     def views(self, ports: Mapping[str, int]) -> list[PoolView]:
         """Query every pgpool for its view of the instances. `ports` maps pod names to NodePorts."""
@@ -133,14 +144,13 @@ class Monitor:
 
         return at_once([partial(view, pod) for pod in sorted(ports)])
 
-    def _server(self, member: str) -> Server:
+    def _server(self, member: str, line: Line) -> Server:
         try:
-            with self.line(member_port(member, self.first_port)) as line:
-                [(in_recovery, received, paused)] = line.query(ROLE)
-                if in_recovery:
-                    return Server(member, "standby", received or 0, int(received is not None), bool(paused))
-                [(timeline, streaming)] = line.query(PRIMARY, list(self.members))
-                return Server(member, "primary", timeline, streaming)
+            [(in_recovery, received, paused)] = line.query(ROLE)
+            if in_recovery:
+                return Server(member, "standby", received or 0, int(received is not None), bool(paused))
+            [(timeline, streaming)] = line.query(PRIMARY, list(self.members))
+            return Server(member, "primary", timeline, streaming)
         except QueryFailed as error:
             return Server(member, error=str(error))
 

@@ -75,11 +75,12 @@ def assert_no_primary(target: KindTarget, seconds: float) -> None:
 
 def wait_new_primary(target: KindTarget, old: Server, within: float = DEADLINES.promoted) -> Server:
     """Wait until an instance other than `old` is the only primary, and return it. Raises AssertionError."""
-    [new] = eventually(
-        lambda: primaries(target),
-        lambda seen: len(seen) == 1 and seen[0].name != old.name,
-        within=within,
-    )
+    with target.access.monitor.polling() as servers:
+        [new] = eventually(
+            lambda: [server for server in servers() if server.role == "primary"],
+            lambda seen: len(seen) == 1 and seen[0].name != old.name,
+            within=within,
+        )
     return new
 
 

@@ -140,7 +140,16 @@ def test_an_unreachable_pooler_gives_a_view_with_an_error() -> None:
     assert (view.status, view.primary) == ({}, None)
 
 
-def test_the_connection_is_reopened_after_a_timeout() -> None:
+def test_a_slow_query_keeps_its_session_and_its_late_rows_are_discarded(postgres):
+    with Line(postgres.endpoint, postgres.login) as conn:
+        before = conn.query("SELECT pg_backend_pid()")
+        with pytest.raises(QueryFailed):
+            conn.query("SELECT pg_sleep(1.1)")
+        assert conn.query("SELECT pg_backend_pid()") == before
+
+
+def test_a_connection_that_stays_silent_is_reopened(monkeypatch):
+    monkeypatch.setattr("chaos.observers.sql.ABANDON_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as server, line(server.getsockname()[1]) as conn:
         callers = []
         for _ in range(2):
