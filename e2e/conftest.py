@@ -39,6 +39,8 @@ LOGS = BUILD / "e2e-logs"
 REPORT = BUILD / "e2e-report.json"
 REPORTED_FIGURES = "gap", "rto", "redundancy", "lateness", "steal", "acknowledged"
 """A measurement from a chaos experiment goes into the test report if its name contains one of these words."""
+LOGS_EVERY_S = 10.0
+"""Reading every pod's log each second costs a slow machine a fifth of a core, which a failover then lacks."""
 LATE_FIXTURES = "versions", "recorded", "writers", "held"
 """Tests that use these fixtures run after all others. The earlier a fixture is listed, the later its tests run.
 
@@ -152,6 +154,7 @@ def target(pytestconfig: pytest.Config, settings: Settings, _cluster: None) -> I
     with ExitStack() as stack:
         try:
             target = stack.enter_context(KindTarget(settings))
+            target.logs_every_s = LOGS_EVERY_S
             wait_healthy(target)
         except TargetError as error:
             pytest.exit(str(error), 1)

@@ -82,9 +82,9 @@ DECISIONS = {
 }
 """Patterns of the log lines that report a decision, and the text to record, which starts with the component's name."""
 LOGS_S = 1.0
-"""Log polling interval. A deleted pod's last second of logs is lost; a new pod's first lines are still read."""
+"""The default interval of log polls. A deleted pod's lines since the last poll are lost."""
 MAX_LINES = 1000
-"""Maximum lines per poll. A busy primary logs 300 lines a second during a switchover."""
+"""Maximum lines per second of the interval. A busy primary logs 300 lines a second during a switchover."""
 
 
 def order_of(stamp: str) -> tuple[str, str]:
@@ -110,6 +110,7 @@ class Decisions:
     """
 
     kube: Kube
+    every_s: float = LOGS_S
     name: str = "decisions"
 
     def observe(self, history: History, stop: threading.Event) -> None:
@@ -128,7 +129,7 @@ class Decisions:
             if (what := decision_in(text)) is not None:
                 history.append(Decision(pod, datetime.fromisoformat(stamp).timestamp() + offset, what))
 
-        while not stop.is_set():
+        def read_new_pods() -> None:
             with suppress(KubeError):
                 for pod in self.kube.pods():
                     is_read = pod.name in threads and threads[pod.name].is_alive()
@@ -136,7 +137,11 @@ class Decisions:
                         what = (pod.name, began, record, stop)
                         threads[pod.name] = threading.Thread(target=self._poll_log, args=what, daemon=True)
                         threads[pod.name].start()
-            stop.wait(LOGS_S)
+
+        while not stop.is_set():
+            read_new_pods()
+            stop.wait(self.every_s)
+        read_new_pods()
         for thread in threads.values():
             thread.join()
 
@@ -146,11 +151,11 @@ class Decisions:
         """Poll a pod's log until `stop`, then once more. Return if the pod is gone; its successor gets a new thread."""
         is_last = False
         while not is_last:
-            is_last = stop.wait(LOGS_S)
+            is_last = stop.wait(self.every_s)
             now = time.monotonic()
             try:
                 # The API takes whole seconds on the node's clock, so polls overlap and return some lines twice.
-                lines = self.kube.log(pod, now - read_at + LOGS_S, MAX_LINES)
+                lines = self.kube.log(pod, now - read_at + LOGS_S, round(MAX_LINES * self.every_s))
             except KubeError as error:
                 if error.is_missing:
                     return

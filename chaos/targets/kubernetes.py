@@ -20,7 +20,7 @@ from chaos.clients.scheduling import at_once
 from chaos.faults.control import Control
 from chaos.faults.kinds import KINDS, TODO_POD_LOST, FaultKind
 from chaos.kube import MANAGER, Kube, KubeError
-from chaos.observers.kubernetes import Budgets, Decisions
+from chaos.observers.kubernetes import LOGS_S, Budgets, Decisions
 from chaos.observers.on_node import NodeRecorder, Place
 from chaos.targets.clients import HTTP, SUMMARIES, Role
 from chaos.targets.health import APPLICATION, WORKLOADS, Server
@@ -35,6 +35,7 @@ LABELS = {"app.kubernetes.io/part-of": MANAGER}
 class KubernetesTarget(Target, ABC):
     """The base of the kind and GKE targets, which differ in how they kill a node and run commands on it."""
 
+    logs_every_s = LOGS_S
     kinds: Mapping[str, FaultKind] = KINDS
     has_application = True
     """Whether the demo application was installed when the target was entered."""
@@ -103,7 +104,7 @@ class KubernetesTarget(Target, ABC):
 
     def observers(self) -> Sequence[Observer]:
         kube = self.control.kube
-        return [Budgets(kube, self.control.evictions), Decisions(kube)]
+        return [Budgets(kube, self.control.evictions), Decisions(kube, self.logs_every_s)]
 
     def on_node(self, member: str, run: str) -> Recorder:
         """Return a recorder that runs in the instance's container, and so keeps working during a partition."""

@@ -31,4 +31,5 @@ def assert_all_served(live: Recording, measured: Measured) -> None:
     measured("requests", len(writes))
     measured("pause", round(max(after - before for before, after in pairwise(done)), 2))
     measured("longest", round(max(each.completed - each.intended for each in writes), 2))
-    assert [each for each in writes if each.outcome != "ok"] == []
+    failed = [each for each in writes if each.outcome != "ok"]
+    assert not failed, f"{len(failed)} of {len(writes)} requests failed; the first: {failed[0]}"
