@@ -29,7 +29,7 @@ AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = {0}.tableoid AND objid = {
 the catalog and the column with the schema."""
 RELATIONS = f"""
 WITH relations AS (
-    SELECT c.*, nspname, format('%I.%I', nspname, relname) AS name
+    SELECT c.*, nspname, pg_catalog.format('%I.%I', nspname, relname) AS name
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE relkind IN ('r', 'p', 'S', 'v', 'm', 'c', 'f') AND {USER_OBJECT.format("c", "relnamespace")})
 """
