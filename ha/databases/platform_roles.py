@@ -238,7 +238,8 @@ class PlatformRoles:
         brought = self._dumps.changed_roles(_verifiers(session))
         done = set_roles(session, self._settings.secrets, spare_clients=spare_clients)
         self._dumps.leave(verifiers := _verifiers(session))
-        keep_twins(session, self._settings.secrets, verifiers, _defaults)
+        if keep_twins(session, self._settings.secrets, verifiers, _defaults):
+            verifiers = _verifiers(session)
         keep_lookup_roles(session, verifiers, _defaults)
         if brought:
             log.warning("a dump has changed the passwords of: %s", ", ".join(sorted(brought)))

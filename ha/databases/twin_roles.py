@@ -38,11 +38,14 @@ def keep_twins(
     secrets: Secrets,
     verifiers: Mapping[str, str | None],
     defaults: Callable[[str, str], Iterator[str]],
-) -> None:
-    """Create and drop twins as needed. `defaults` yields a twin's ALTER ROLE statements. Raises psycopg2.Error."""
-    for role, password in due(
-        verifiers, {role: twin_logins.password(secrets, role) for role in twin_logins.TWINNED}
-    ):
+) -> bool:
+    """Create and drop twins as needed, and return whether any has changed. Raises psycopg2.Error.
+
+    `defaults` yields a twin's ALTER ROLE statements.
+    """
+    passwords = {role: twin_logins.password(secrets, role) for role in twin_logins.TWINNED}
+    changes = list(due(verifiers, passwords))
+    for role, password in changes:
         twin = f'"{twin_logins.twin(role)}"'
         with session.cursor() as cursor:
             if not password:
@@ -63,3 +66,4 @@ def keep_twins(
                 "; ".join(statements), (new_verifier(session, twin, password, quick=role in ROLES),)
             )
             log.info("the role %s stands in for %s", twin, role)
+    return bool(changes)
