@@ -12,6 +12,7 @@ import psycopg2
 from ha.base.logs import FailureLog
 from ha.base.poll_interval import CALM_PERIOD_S, Pace
 from ha.base.process import CommandFailed
+from ha.base.settings import SettingsError
 
 __all__ = ["PeriodicTask", "TaskThread"]
 
@@ -60,7 +61,7 @@ class PeriodicTask:
         """Run the task once, and return the seconds until its next run."""
         try:
             pause = self._task()
-        except (CommandFailed, psycopg2.Error, OSError) as error:
+        except (CommandFailed, SettingsError, psycopg2.Error, OSError) as error:
             self._failures.report(f"retrying in {self._again_s:g} s", error)
         except Exception:
             self.log.exception("retrying in %g s", self._again_s)

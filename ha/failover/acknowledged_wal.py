@@ -13,7 +13,7 @@ from dataclasses import replace
 from ha.base.settings import Settings
 from ha.postgres.data_directory import Acknowledged, Volume
 from ha.postgres.data_removal import NoKnownCopy, OnInstance
-from ha.postgres.monitoring.status import Answers, NodeStatus, primary_of
+from ha.postgres.monitoring.status import Answers, NodeStatus, primary_of, standbys_needed
 from ha.postgres.version import major_of
 from ha.postgres.wal.wal_names import show_lsn
 from ha.quorum.record import NEVER, Memory, Record, Term
@@ -33,7 +33,7 @@ def next_acknowledged(
     primary = primary_of(everyone)
     if primary is None or primary.leads not in (me.leads, me.following) or not me.whole:
         return known
-    history, needed = _history(primary.memory), primary.started_with // 2
+    history, needed = _history(primary.memory), standbys_needed(primary, sync_standbys=0)
     if not history or not needed:
         return known
     term = history[-1]

@@ -13,11 +13,10 @@ from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
-from ha.base.logs import FailureLog
 from ha.base.names import named
 from ha.base.periodic import PeriodicTask
-from ha.base.process import CommandFailed, Reaper, on_termination
-from ha.base.settings import Settings, SettingsError
+from ha.base.process import Reaper, on_termination
+from ha.base.settings import Settings
 from ha.base.terminations import Reason
 from ha.databases.declared import CONFIG_MAP, DeclaredSource
 from ha.net.certificate_reload import Certificate
@@ -76,7 +75,6 @@ class Agent:
         self.recycler = Recycler(settings, pooled, lambda: self.logins.passwords) if pooled else None
         self._settings = settings
         self._run = run
-        self._password_failures = FailureLog(log)
         self._passwords_checked, self._renewed = threading.Event(), threading.Event()
         self._new_facts, self._new_passwords = threading.Event(), threading.Event()
         self._latest: tuple[PoolFacts, float] | None = None
@@ -238,13 +236,8 @@ class Agent:
                 self._new_passwords.set()
                 self._renewed.set()
                 self.pool.woken.set()
-        except (SettingsError, CommandFailed, OSError) as error:
-            self._password_failures.report(
-                f"cannot update the passwords, retrying in {PASSWORDS_S:g} s", error
-            )
-        else:
-            self._password_failures.reset()
-        self._passwords_checked.set()
+        finally:
+            self._passwords_checked.set()
 
     def _certificate_renewed(self) -> None:
         self._renewed.set()
