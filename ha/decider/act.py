@@ -260,6 +260,7 @@ class Executor:
         except (*FAILURES, SettingsError) as error:
             if instance.cancelled or instance.in_place_restore.holds:
                 log.warning("stopped creating the first data: %s", error)
+                self._failures[Bootstrap].reset()
                 return None
             restoring = instance.actions.restoring
             what = "the restore" if restoring and restoring.target else "initdb"
