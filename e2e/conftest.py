@@ -20,6 +20,7 @@ from chaos.clients.open_files import allow_many_connections
 from chaos.code_hash import code_hash, deployed_code
 from chaos.experiment import SHARE_TESTED, Experiment, load
 from chaos.history import stream
+from chaos.observers.kubernetes import LOGS_S
 from chaos.run import Recording, recording
 from chaos.targets.kind import KindTarget
 from chaos.targets.target import TargetError
@@ -41,6 +42,8 @@ REPORTED_FIGURES = "gap", "rto", "redundancy", "lateness", "steal", "acknowledge
 """A measurement from a chaos experiment goes into the test report if its name contains one of these words."""
 LOGS_EVERY_S = 10.0
 """Reading every pod's log each second costs a slow machine a fifth of a core, which a failover then lacks."""
+COUNTED_IN_LOGS = {"promotions", "failovers", "removals"}
+"""Experiments with these bounds keep the short interval, because a deleted pod's unread lines are lost."""
 LATE_FIXTURES = "versions", "recorded", "writers", "held"
 """Tests that use these fixtures run after all others. The earlier a fixture is listed, the later its tests run.
 
@@ -154,7 +157,6 @@ def target(pytestconfig: pytest.Config, settings: Settings, _cluster: None) -> I
     with ExitStack() as stack:
         try:
             target = stack.enter_context(KindTarget(settings))
-            target.logs_every_s = LOGS_EVERY_S
             wait_healthy(target)
         except TargetError as error:
             pytest.exit(str(error), 1)
@@ -208,6 +210,7 @@ def recorded(request: pytest.FixtureRequest, target: KindTarget, measured: Measu
         path = folder / f"{time.strftime('%Y%m%d-%H%M%S')}.jsonl"
         if isinstance(experiment, str):
             experiment = load(experiment).slowed(SHARE_TESTED)
+        target.logs_every_s = LOGS_S if COUNTED_IN_LOGS & experiment.bounds.keys() else LOGS_EVERY_S
         with recording(target, experiment, path) as live:
             live.wait_steady()
             yield live
