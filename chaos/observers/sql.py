@@ -23,8 +23,6 @@ EVERY_S = 0.2
 REFRESH_S = 1.0
 ABANDON_S = 10.0
 """A connection is replaced when its login or query has taken this long."""
-DETECT_UNREACHABLE = {"tcp_user_timeout": 1000, "keepalives_idle": 1, "keepalives_interval": 1}
-"""The kernel closes a connection within 2 s if packets are lost. A slow server's kernel still acknowledges them."""
 POOL_STATUS_QUERY = "SHOW POOL_HEALTH_CHECK_STATS"
 """Reads each backend's status and role from pgpool's shared memory (0.4 ms).
 
@@ -47,7 +45,9 @@ class Line(recorder.Line):
 
     def __init__(self, endpoint: Endpoint, login: Login, within_s: float = 1.0) -> None:
         """`within_s` is the timeout of each query, including the time to connect."""
-        super().__init__(parameters([endpoint], login) | DETECT_UNREACHABLE)
+        # If packets are lost, the kernel closes the connection just before the timeout. A slow server loses none.
+        tcp = {"tcp_user_timeout": round(within_s * 900), "keepalives_idle": 1, "keepalives_interval": 1}
+        super().__init__(parameters([endpoint], login) | tcp)
         self._within_s = within_s
         self._abandon_at = 0.0
         # psycopg2 fails a running query if its cursor is garbage-collected.
