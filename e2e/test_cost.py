@@ -6,7 +6,6 @@ The test asserts on CPU time per request. Throughput is only recorded, because i
 import copy
 import json
 import statistics
-import threading
 import time
 import uuid
 from collections.abc import Iterator
@@ -16,6 +15,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from chaos.clients.scheduling import at_once
 from chaos.kube import COMPONENT
 from chaos.targets.kind import KindTarget
 from chaos.targets.target import MARK
@@ -102,11 +102,7 @@ def served(host: str, port: int) -> int:
                 request("GET", f"/api/todos/{todo['todo_id']}")
         connection.close()
 
-    threads = [threading.Thread(target=client) for _ in range(CLIENTS)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    at_once([client] * CLIENTS)
     return len(found)
 
 
