@@ -75,11 +75,13 @@ def known() -> list[Promise]:
 
 
 def newest(measured: Sequence[Measured]) -> dict[str, Measured]:
-    """Return the series to publish for each experiment: the newest one on kind that has valid runs."""
+    """Return the series to publish for each experiment: the largest one on kind of the newest measured code."""
     found: dict[str, Measured] = {}
     for each in measured:
         if each.series.cluster == PUBLISHED_TARGET and each.series.profile != BASELINE and each.n:
-            found.setdefault(each.series.experiment, each)
+            first = found.setdefault(each.series.experiment, each)
+            if each.series.code and each.series.code == first.series.code and each.n > first.n:
+                found[each.series.experiment] = each
     return found
 
 
@@ -121,7 +123,7 @@ def page(
     code: str,
 ) -> str:
     """Render docs/reference/results.md. It prefers a series of the code hash `code`, and then its largest."""
-    found = newest(sorted(measured, key=lambda each: -each.n if each.series.code == code else 0))
+    found = newest(sorted(measured, key=lambda each: each.series.code != code))
     shown = {one.experiment: found[one.experiment] for one in promises if one.experiment in found}
     failovers = [
         each
