@@ -1,11 +1,5 @@
 """Fixtures that start a local PostgreSQL server. Tests that need it are skipped if PostgreSQL is not installed."""
 
-import os
-import shutil
-import signal
-import socket
-import subprocess
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -22,7 +16,7 @@ from chaos.clients.postgres import Endpoint, Login, alive, parameters
 from chaos.targets.clients import FOLDER
 from chaos.targets.clients_in_pod import ROOT
 from chaos.targets.dsn import DsnTarget
-from chaos.targets.target import retry_call
+from ha.tests.local_postgres import BINARIES, local_postgres
 
 Aim = Callable[..., DsnTarget]
 
@@ -32,18 +26,14 @@ settings.register_profile("quick", max_examples=10, derandomize=True, **ANY_SPEE
 settings.register_profile("deep", max_examples=500, **ANY_SPEED)
 settings.load_profile("quick")
 
-BINARIES = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
-START_S = 20
 OPTIONS = (
-    "fsync=off",
-    "listen_addresses=127.0.0.1",
     "cluster_name=here",
     "max_connections=200",
     "max_prepared_transactions=5",
     # No such standby exists, so commits block forever for every role but `todo`, which commits locally.
     "synchronous_standby_names=nobody",
 )
-TRUSTED = "host all all 127.0.0.1/32 trust\n"
+TRUSTED = "local all all trust\nhost all all 127.0.0.1/32 trust\n"
 ROLES = """
 SET synchronous_commit = local;
 CREATE ROLE todo LOGIN SUPERUSER;
@@ -52,12 +42,6 @@ CREATE ROLE waits LOGIN SUPERUSER;
 CREATE ROLE reader LOGIN SUPERUSER;
 ALTER ROLE reader SET default_transaction_read_only = on;
 """
-
-
-def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return int(listener.getsockname()[1])
 
 
 @dataclass(frozen=True)
@@ -87,30 +71,15 @@ class Postgres:
 
 @pytest.fixture(scope="session")
 def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
-    # PostgreSQL refuses to run as root, and other users cannot enter pytest's temporary folders.
-    user = "postgres" if os.getuid() == 0 else None
-    folder = Path(tempfile.mkdtemp(prefix="chaos-pg-"))
-    data, port = folder / "data", free_port()
-    if user:
-        shutil.chown(folder, user)
-    new_database(data)
-    (data / "pg_hba.conf").write_text(TRUSTED)
-    options = [*OPTIONS, f"port={port}", f"unix_socket_directories={folder}"]
-    flags = [part for option in options for part in ("-c", option)]
-    with (folder / "log").open("w") as log:
-        process = subprocess.Popen(
-            [BINARIES[-1].parent / "postgres", "-D", data, *flags], user=user, stderr=log
-        )
-    found = Postgres(Endpoint("127.0.0.1", port), Login("todo", "", "postgres", "tests"))
-    first = replace(found, login=found.as_user("postgres"))
-    try:
-        retry_call(lambda: first.query(ROLES), psycopg2.OperationalError, START_S, every_s=0.1)
+    def without_passwords(data: Path) -> None:
+        new_database(data)
+        (data / "pg_hba.conf").write_text(TRUSTED)
+
+    with local_postgres(without_passwords, *OPTIONS) as server:
+        server.query(ROLES)
+        found = Postgres(Endpoint("127.0.0.1", server.port), Login("todo", "", "postgres", "tests"))
         prepare([found.endpoint], found.login)
         yield found
-    finally:
-        process.send_signal(signal.SIGINT)  # "fast": does not wait for clients
-        process.wait(START_S)
-        shutil.rmtree(folder)
 
 
 @pytest.fixture

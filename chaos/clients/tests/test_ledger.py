@@ -13,8 +13,9 @@ from chaos.clients.ledger import Ledger, LedgerReads, Probe, forget, prepare, ro
 from chaos.clients.postgres import Endpoint, alive, parameters
 from chaos.clients.tests.driving import attempt, drive, eventually
 from chaos.clients.tests.proxy import COMMITTED, ROLLED_BACK, rewriting_proxy
-from chaos.conftest import Postgres, free_port
+from chaos.conftest import Postgres
 from chaos.events import Attempt
+from ha.tests.local_postgres import free_port
 
 CANCEL = """
 SELECT pid FROM pg_stat_activity WHERE CASE WHEN wait_event = 'SyncRep' THEN pg_cancel_backend(pid) END

@@ -8,8 +8,8 @@ import pytest
 
 from chaos.clients.tests.driving import attempt, drive
 from chaos.clients.todos import BROWSERS, TodoReads, Todos
-from chaos.conftest import free_port
 from chaos.events import Attempt
+from ha.tests.local_postgres import free_port
 
 REQUESTS: list[tuple[str, str, str | None]] = []
 """The method, Connection header and cookie of every request."""

@@ -9,11 +9,12 @@ import pytest
 
 from chaos.clients.postgres import Endpoint, Login
 from chaos.clients.tests.driving import eventually
-from chaos.conftest import Postgres, free_port
+from chaos.conftest import Postgres
 from chaos.events import Sample
 from chaos.history import History, read
 from chaos.observers.sql import Line, QueryFailed, node_samples, query_pool_view, view_of
 from chaos.targets.target import Observer
+from ha.tests.local_postgres import free_port
 
 
 @contextmanager

@@ -4,10 +4,11 @@ import pytest
 
 from chaos.clients.postgres import Endpoint
 from chaos.clients.tests.driving import attempt, drive
-from chaos.conftest import Postgres, free_port
+from chaos.conftest import Postgres
 from chaos.targets.clients import POOLED, SUMMARIES, Clients, Role
 from chaos.targets.kind_node_ports import addresses
 from chaos.targets.target import TargetError
+from ha.tests.local_postgres import free_port
 
 MEMBERS = ("postgres-0", "postgres-1")
 

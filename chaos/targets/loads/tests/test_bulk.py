@@ -7,10 +7,10 @@ from typing import get_args
 import pytest
 
 from chaos.clients.postgres import parameters
+from chaos.clients.tests.driving import operations
 from chaos.conftest import Postgres
-from chaos.events import Operation
 from chaos.experiment import BulkKind
-from chaos.history import History, read
+from chaos.history import History
 from chaos.targets.loads import bulk
 from chaos.targets.loads.bulk import BULK_LOADS, BulkLoad, bulk_load
 from chaos.targets.loads.tests.test_in_flight import LEFT, client
@@ -21,10 +21,6 @@ def load_of(postgres: Postgres, history: History, kind: BulkKind, user: str = "t
     return BulkLoad(
         client(postgres, history, kind), parameters([postgres.endpoint], postgres.as_user(user)), 1
     )
-
-
-def operations(path: Path) -> list[Operation]:
-    return [event for event in read(path) if isinstance(event, Operation)]
 
 
 @pytest.mark.parametrize("kind", get_args(BulkKind))
