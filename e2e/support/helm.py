@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import tempfile
 from pathlib import Path
 
-import pytest
-
-from cluster.offline import conda
 from cluster.settings import Settings
-from cluster.shell import Shell
+from e2e.support.conda_programs import conda_programs
 
 __all__ = ["VERSIONS", "program"]
 
@@ -18,17 +14,8 @@ VERSIONS = {3: "3.19", 4: "4.2"}
 
 def program(settings: Settings, major: int = 3) -> Path:
     """Return `helm`, which is alone in its folder, after downloading it if the cache lacks it."""
-    helm = settings.cache / f"helm-{VERSIONS[major]}" / "helm"
-    if not helm.exists():
-        if not conda.available():
-            pytest.skip("downloads Helm with micromamba")
-        helm.parent.mkdir(parents=True, exist_ok=True)
-        create = "micromamba", "create", "--yes", "--quiet", "--no-deps", "--override-channels"
-        with tempfile.TemporaryDirectory(prefix="helm-draft-", dir=settings.cache) as scratch:
-            folders = f"--root-prefix={scratch}", f"--prefix={scratch}/env"
-            Shell(settings.logs / "helm.log").require_output(
-                [*create, *folders, "--channel=conda-forge", f"kubernetes-helm={VERSIONS[major]}"],
-                timeout_s=conda.DOWNLOAD_TIMEOUT_S,
-            )
-            Path(scratch, "env", "bin", "helm").rename(helm)
-    return helm
+    version = VERSIONS[major]
+    return (
+        conda_programs(settings, f"kubernetes-helm-{version}", "--no-deps", f"kubernetes-helm={version}")
+        / "helm"
+    )

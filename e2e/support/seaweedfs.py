@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import secrets
-import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -12,9 +11,9 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from chaos.deadlines import DEADLINES
-from cluster.offline.conda import DOWNLOAD_TIMEOUT_S
 from cluster.settings import Settings
 from cluster.shell import Shell
+from e2e.support.conda_programs import conda_programs
 from e2e.support.waiting import eventually
 from ha.net import x509
 
@@ -39,21 +38,6 @@ class Bucket:
     credentials: dict[str, str]
 
 
-def _program(settings: Settings, shell: Shell) -> Path:
-    """Return the statically linked `weed`, after downloading it if the cache lacks it."""
-    program, scratch = settings.cache / "bin" / "weed", settings.cache / "seaweedfs.draft"
-    if not program.exists():
-        shutil.rmtree(scratch, ignore_errors=True)
-        create = "micromamba", "create", "--yes", "--quiet", "--no-deps", "--override-channels"
-        folders = f"--root-prefix={scratch}", f"--prefix={scratch / 'env'}"
-        shell.try_output(
-            [*create, *folders, "--channel=conda-forge", "seaweedfs"], timeout_s=DOWNLOAD_TIMEOUT_S
-        )
-        (scratch / "env" / "bin" / "weed").rename(program)
-        shutil.rmtree(scratch)
-    return program
-
-
 def _configure(folder: Path, address: str) -> dict[str, str]:
     """Write the server's certificate and its only user, and return that user's credentials."""
     now, life = datetime.now(UTC), timedelta(days=1)
@@ -74,7 +58,9 @@ def _configure(folder: Path, address: str) -> dict[str, str]:
 @contextmanager
 def seaweedfs(settings: Settings, shell: Shell, image: str, network: str, folder: Path) -> Iterator[Bucket]:
     """Serve an empty bucket over HTTPS on a Docker network. `image` is any image with a shell."""
-    name, program = f"seaweedfs-{secrets.token_hex(4)}", _program(settings, shell)
+    name = f"seaweedfs-{secrets.token_hex(4)}"
+    # The program is statically linked.
+    program = conda_programs(settings, "seaweedfs", "--no-deps", "seaweedfs") / "weed"
     # SeaweedFS 4.18 can keep both cores busy while it is idle.
     options = f"--name={name}", f"--network={network}", "--cpus=0.5", "--user=0", "--entrypoint=sleep"
     try:
