@@ -5,8 +5,9 @@ The limits are on CPU time, because throughput relative to a direct connection d
 A pooler is a pod that runs pgpool and PgBouncer.
 """
 
+import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 
 import pytest
@@ -14,7 +15,6 @@ import pytest
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.pgbench import command, rate, share
 from e2e.support.platform import primary, psql
 from e2e.support.processor_time import cpu_seconds
 
@@ -32,6 +32,14 @@ MIN_SPEEDUP = 2.0
 PASSWORD = "/etc/kube-flask/secrets/todo-password"
 LOCAL = ("--host=127.0.0.1", "--username=todo", "todo")
 TABLES = ("pgbench_accounts", "pgbench_branches", "pgbench_history", "pgbench_tellers")
+KINDS: Mapping[str, Sequence[str]] = {
+    "tpcb": ("--builtin=tpcb-like",),
+    "select": ("--builtin=select-only",),
+    "reconnect": ("--builtin=select-only", "--connect"),
+}
+"""The pgbench options of each workload. `reconnect` opens a new connection for each transaction."""
+RATE = re.compile(r"^tps = ([0-9.]+) ", re.MULTILINE)
+FAILED = re.compile(r"^number of failed transactions: ([0-9]+) ", re.MULTILINE)
 
 pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 
@@ -43,6 +51,28 @@ def routes(target: KindTarget, kubectl: Kubectl) -> Iterator[dict[str, str]]:
     bench(kubectl, primary_name, ["pgbench", "--initialize", "--quiet", f"--scale={SCALE}", *LOCAL])
     yield {"direct": f"{primary_name}.postgres", "pgpool": "pgpool"}
     psql(kubectl, primary_name, f"DROP TABLE {', '.join(TABLES)}", database="todo")
+
+
+def command(kind: str, host: str, clients: int, seconds: int) -> list[str]:
+    """Return the command for one run on `host`, with role and database `todo`. Raises KeyError for an unknown kind."""
+    where = [f"--host={host}", "--username=todo", "todo"]
+    return ["pgbench", "--no-vacuum", f"--client={clients}", f"--time={seconds}", *KINDS[kind], *where]
+
+
+def rate(output: str) -> float:
+    """Parse the transactions per second. Raises ValueError if they are missing or any transaction failed."""
+    found, failed = RATE.search(output), FAILED.search(output)
+    if not found or (failed and failed[1] != "0"):
+        raise ValueError(f"pgbench did not do its work: {output.strip()[-300:]}")
+    return float(found[1])
+
+
+def share(through: Sequence[float], direct: Sequence[float]) -> float:
+    """Return the median ratio of pooled to direct throughput, over pairs of back-to-back runs.
+
+    The speed of a shared machine varies within a minute. Pairing the runs cancels that out.
+    """
+    return round(median(one / other for one, other in zip(through, direct, strict=True)), 2)
 
 
 def bench(kubectl: Kubectl, pod: str, words: list[str]) -> str:
