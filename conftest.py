@@ -17,6 +17,9 @@ INITDB = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
 OPTIONS = ("--no-sync", "--wal-segsize=1", "--locale=C.utf8", "--encoding=UTF8", "--username=postgres")
 AUTH = ("--auth-local=trust", "--auth-host=scram-sha-256")
 
+# A failed assertion in these helpers then shows its values, as one in a test does.
+pytest.register_assert_rewrite("e2e.support", "e2e.clients")
+
 # Imports and test collection create about a million long-lived objects, and rescanning them costs each pytest process 3
 # s. So the garbage collector is off until collection ends, and those objects are then frozen.
 gc.disable()
