@@ -1,18 +1,14 @@
 """A changed backup schedule and retention take effect without restarting a pod."""
 
-from dataclasses import replace
-from pathlib import Path
-
 import pytest
 
 from chaos.targets.kind import KindTarget
 from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary
-from e2e.support.release import image_tag_settings
+from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
 RELOADED_S = 20
@@ -24,11 +20,9 @@ GENERATIONS = "--output=jsonpath={range .items[*]}{.metadata.name}={.metadata.ge
 @pytest.mark.full
 @pytest.mark.only_on("kind")
 def test_a_changed_schedule_reaches_the_next_backup_and_restarts_no_pod(
-    target: KindTarget, settings: Settings, kubectl: Kubectl, tmp_path: Path
+    target: KindTarget, settings: Settings, kubectl: Kubectl
 ) -> None:
-    usual, aside, pod = manifests.folder(settings), replace(settings, cache=tmp_path), primary(target).name
-    sets = [*image_tag_settings(usual), *CHANGES]
-    manifests.generate(Shell(settings.logs / "schedule.log"), aside, settings.preset, sets, settings.synth)
+    changed, pod = manifests_with(settings, *CHANGES), primary(target).name
 
     def last(prefix: str) -> str:
         lines = [line for line in kubectl("logs", pod).splitlines() if prefix in line]
@@ -36,11 +30,11 @@ def test_a_changed_schedule_reaches_the_next_backup_and_restarts_no_pod(
 
     before = kubectl("get", "statefulsets,deployments", GENERATIONS)
     try:
-        kubectl(*APPLY[settings.preset], f"--filename={manifests.folder(aside)}")
+        kubectl(*APPLY[settings.preset], f"--filename={changed}")
         assert kubectl("get", "statefulsets,deployments", GENERATIONS) == before
         wanted = "every 5 h, in full every 3 days, kept for 35 days"
         eventually(lambda: last("backups are now made "), wanted.__eq__, within=RELOADED_S)
         kubectl("exec", pod, "--", "ha", "backup", "--wait")
     finally:
-        kubectl(*APPLY[settings.preset], f"--filename={usual}")
+        kubectl(*APPLY[settings.preset], f"--filename={manifests.folder(settings)}")
     eventually(lambda: last("backups are now made "), lambda line: "14 days" in line, within=RELOADED_S)

@@ -3,7 +3,7 @@
 import json
 import time
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
@@ -14,7 +14,7 @@ from chaos.targets.kind import KindTarget
 from chaos.targets.target import MARK
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import pgpool_endpoints, primary, psql, query, wait_healthy
+from e2e.support.platform import pgpool_endpoints, pod_uids, primary, psql, query, wait_healthy
 from e2e.support.waiting import eventually
 
 SECRET = "kube-flask"
@@ -34,11 +34,6 @@ def members(target: KindTarget) -> tuple[str, ...]:
     return tuple(target.facts().members)
 
 
-def uids(target: KindTarget, workloads: Iterable[str]) -> set[str]:
-    """Return the pod UIDs of these workloads."""
-    return {pod.uid for name in workloads for pod in target.access.kube.pods(name)}
-
-
 @contextmanager
 def changed(kubectl: Kubectl, *keys: str) -> Iterator[None]:
     """Set random values for these keys, or for all keys if none is given. Restore the old values on exit."""
@@ -53,9 +48,9 @@ def changed(kubectl: Kubectl, *keys: str) -> Iterator[None]:
 
 def restart_instances(target: KindTarget, kubectl: Kubectl) -> None:
     """Delete all PostgreSQL pods at once, and wait until their replacements are healthy."""
-    before = uids(target, ["postgres"])
+    before = pod_uids(target, "postgres")
     kubectl("delete", "pod", *members(target), "--grace-period=1", "--wait=false")
-    eventually(lambda: uids(target, ["postgres"]) & before, lambda left: not left, within=PROPAGATED_S)
+    eventually(lambda: pod_uids(target, "postgres") & before, lambda left: not left, within=PROPAGATED_S)
     wait_healthy(target)
 
 
@@ -85,11 +80,11 @@ def test_all_workloads_can_restart_at_once_after_the_secret_changes(
 ) -> None:
     todo = target.access.clients.addresses.todo
     names = [name for _, name in WORKLOADS]
-    before, began = uids(target, names), time.monotonic()
+    before, began = pod_uids(target, *names), time.monotonic()
     with changed(kubectl):
         for kind, name in WORKLOADS:
             kubectl("rollout", "restart", f"{kind}/{name}")
-        eventually(lambda: uids(target, names) & before, lambda left: not left, within=PROPAGATED_S)
+        eventually(lambda: pod_uids(target, *names) & before, lambda left: not left, within=PROPAGATED_S)
         status = ("exec", members(target)[0], "--container=postgres", "--", "ha", "status")
         eventually(lambda: kubectl(*status), lambda output: "healthy" in output, within=PROPAGATED_S)
         measured("followed_s", round(time.monotonic() - began, 1))

@@ -19,7 +19,7 @@ from e2e.clients.page import sections
 from e2e.conftest import BUILD
 from e2e.support.documented import ROOT
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, status, wait_healthy
+from e2e.support.platform import kube_flask_command, primary, status, wait_healthy
 from e2e.support.waiting import eventually
 
 GUARDED = ("kube-flask", "kube-flask-backup")
@@ -34,8 +34,7 @@ KUBELET_S = 100
 
 
 def kube_flask_status(settings: Settings) -> subprocess.CompletedProcess[str]:
-    cluster = (f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}")
-    command = [sys.executable, "-m", "cluster", "status", *cluster, f"--namespace={settings.namespace}"]
+    command = kube_flask_command(settings, "status")
     return subprocess.run(command, cwd=settings.root, capture_output=True, text=True, check=False)
 
 

@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,6 +18,7 @@ from cluster.settings import Settings
 from cluster.volumes import Claim, claim_of, number
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
+from e2e.support.platform import kube_flask_command
 from e2e.support.waiting import eventually
 
 POSTGRES = f"--selector={COMPONENT}=postgres"
@@ -26,8 +26,7 @@ GROWN_S = 120
 
 
 def grow(settings: Settings, size: str) -> subprocess.Popen[str]:
-    where = [f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"]
-    command = [sys.executable, "-m", "cluster", "grow", size, *where, f"--namespace={settings.namespace}"]
+    command = kube_flask_command(settings, "grow", size)
     return subprocess.Popen(
         command, cwd=settings.root, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     )

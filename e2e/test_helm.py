@@ -1,7 +1,6 @@
 """The generated chart on a cluster, with Helm 3 and 4: each test leaves the release healthy and with its data."""
 
 import subprocess
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
@@ -14,6 +13,7 @@ from cluster.settings import Settings
 from e2e.support import helm
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.other_deployment import GUARDS, OtherDeployment, uninstall
+from e2e.support.platform import kube_flask_command
 from e2e.support.waiting import eventually
 from e2e.test_grow import GROWN_S, claims, expanding, grow, resize
 
@@ -207,9 +207,7 @@ def test_volumes_grow_and_a_rollback_to_the_old_size_does_no_harm(release: Relea
 def test_an_upgrade_keeps_rotated_passwords(release: Release) -> None:
     settings, read = release.deployment.settings, ("get", "secret/kube-flask", "--output=jsonpath={.data}")
     before = release.deployment(*read)
-    where = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"
-    rotate = [sys.executable, "-m", "cluster", "rotate", *where, f"--namespace={settings.namespace}"]
-    subprocess.run(rotate, cwd=settings.root, check=True, timeout=TIMEOUT_S)
+    subprocess.run(kube_flask_command(settings, "rotate"), cwd=settings.root, check=True, timeout=TIMEOUT_S)
     rotated = release.deployment(*read)
     release("upgrade", "db", release.chart(), *WAIT)
     assert release.deployment(*read) == rotated != before

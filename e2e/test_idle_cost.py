@@ -8,16 +8,12 @@ from collections.abc import Iterator
 import pytest
 
 from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.deploy import APPLY
 from cluster.settings import Settings
-from cluster.shell import Shell
-from e2e import test_declared_databases
-from e2e.conftest import BUILD, Measured
+from e2e.clients.declared import applied
+from e2e.conftest import Measured
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
-from e2e.support.platform import primary, psql, wait_healthy
+from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
-from e2e.test_declared_databases import drop_declared, synthesize
 
 MAX_CORES = 0.1
 """The limit for the database and pooler pods together."""
@@ -57,16 +53,9 @@ def check(taken: dict[str, float], measured: Measured) -> None:
 
 
 @pytest.fixture
-def _hundred_databases(
-    target: KindTarget, kubectl: Kubectl, settings: Settings, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[None]:
-    monkeypatch.setattr(test_declared_databases, "DECLARED", {"databases": {name: {} for name in NAMES}})
-    monkeypatch.setattr(test_declared_databases, "ROLES", NAMES)
-    monkeypatch.setattr(test_declared_databases, "APPLICATIONS", ())
-    folder, primary_name = BUILD / "idle-cost", primary(target).name
-    before, more = manifests.folder(settings), synthesize(settings, Shell(folder / "log"), folder)
-    try:
-        kubectl(*APPLY[settings.preset], f"--filename={more}")
+def _hundred_databases(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[None]:
+    primary_name = primary(target).name
+    with applied(target, kubectl, settings, {"databases": {name: {} for name in NAMES}}):
         eventually(
             lambda: psql(kubectl, primary_name, MADE, database="repmgr"),
             lambda count: count == [str(2 * len(NAMES))],
@@ -75,18 +64,6 @@ def _hundred_databases(
         # Let autovacuum analyze the new catalogs, and let the resulting WAL be archived.
         time.sleep(1.5 * MINUTE_S)
         yield
-    finally:
-        kubectl(*APPLY[settings.preset], f"--filename={before}")
-        wait_healthy(target)
-        primary_name = primary(target).name
-        # Drop in batches: each DROP DATABASE forces a checkpoint, and a single call would time out.
-        for first in range(10):
-            psql(
-                kubectl,
-                primary_name,
-                *(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)" for name in NAMES[first::10]),
-            )
-        drop_declared(target, kubectl, before, more)
 
 
 def test_an_idle_platform_stays_below_the_cpu_limit(kubectl: Kubectl, measured: Measured) -> None:

@@ -4,9 +4,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import replace
 from functools import partial
-from pathlib import Path
 
 import psycopg2
 import pytest
@@ -17,11 +15,10 @@ from chaos.targets.kind import KindTarget
 from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, primary, psql, query, wait_new_primary
-from e2e.support.release import image_tag_settings
+from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 from e2e.test_postgres_parameters import RELOADED_S
 
@@ -72,7 +69,6 @@ def protection(
     target: KindTarget,
     settings: Settings,
     kubectl: Kubectl,
-    tmp_path: Path,
     table: str,
 ) -> Iterator[None]:
     """Keep VACUUM from truncating the table while a standby reads it, in each way that the manual gives."""
@@ -81,13 +77,11 @@ def protection(
         query(target, there, "todo-rw", f"ALTER TABLE {table} SET (vacuum_truncate = off)")
         yield
         return
-    usual, aside = manifests.folder(settings), replace(settings, cache=tmp_path)
-    sets = [*image_tag_settings(usual), "postgres.lock_tables_for_standbys=true"]
-    manifests.generate(Shell(settings.logs / "locks.log"), aside, settings.preset, sets, settings.synth)
-    kubectl(*APPLY[settings.preset], f"--filename={manifests.folder(aside)}")
+    locking = manifests_with(settings, "postgres.lock_tables_for_standbys=true")
+    kubectl(*APPLY[settings.preset], f"--filename={locking}")
     time.sleep(RELOADED_S)
     yield
-    kubectl(*APPLY[settings.preset], f"--filename={usual}")
+    kubectl(*APPLY[settings.preset], f"--filename={manifests.folder(settings)}")
 
 
 @pytest.mark.usefixtures("protection")

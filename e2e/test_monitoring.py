@@ -12,7 +12,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -23,10 +23,8 @@ import requests
 import yaml
 
 from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.deploy import APPLY
 from cluster.settings import Settings
-from cluster.shell import Shell
+from e2e.clients.declared import applied, drop_declared
 from e2e.clients.page import sections
 from e2e.conftest import BUILD
 from e2e.support.documented import ROOT
@@ -34,14 +32,14 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import (
     pgbouncer_endpoints,
     pgpool_endpoints,
+    pod_uids,
     primary,
-    psql,
     wait_healthy,
     wait_new_primary,
 )
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers
-from e2e.test_declared_databases import drop_declared, synthesize
+from e2e.test_declared_databases import DECLARED
 from synth.alerts import rules
 from synth.settings.load import load
 
@@ -168,28 +166,16 @@ def configuration(token: str, ca_bundle: str, found: list[dict[str, Any]]) -> di
 @pytest.fixture(scope="module")
 def exporters(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[list[str]]:
     """Enable the exporters and yield their pod names. Restore the original manifests afterwards."""
-    folder, before = BUILD / EXPORTER, manifests.folder(settings)
-    wanted = replace(settings, synth=(*settings.synth, "--set", "monitoring.exporter=true"))
-    more = synthesize(wanted, Shell(folder / "log"), folder)
-    servers = {pod.uid for pod in target.access.kube.pods("postgres")}
+    servers = pod_uids(target, "postgres")
     names = [f"{EXPORTER}-{ordinal}" for ordinal in range(len(servers))]
+    wait = "wait", "--for=condition=Ready", "--timeout=5s", "pod", *names
     try:
-        kubectl(*APPLY[settings.preset], f"--filename={more}")
-        eventually(
-            lambda: kubectl("wait", "--for=condition=Ready", "--timeout=5s", "pod", *names),
-            bool,
-            within=3 * SOON_S,
-        )
-        assert {pod.uid for pod in target.access.kube.pods("postgres")} == servers, "an instance restarted"
-        yield names
+        with applied(target, kubectl, settings, {**DECLARED, "monitoring": {"exporter": True}}):
+            eventually(lambda: kubectl(*wait), bool, within=3 * SOON_S)
+            assert pod_uids(target, "postgres") == servers, "an instance restarted"
+            yield names
     finally:
-        kubectl(*APPLY[settings.preset], f"--filename={before}")
-        wait_healthy(target)
-        drop_declared(target, kubectl, before, more)
-        kubectl("delete", "--ignore-not-found", f"secret/db-{EXPORTER}")
-        drops = f"DROP DATABASE IF EXISTS {EXPORTER} WITH (FORCE)", f"DROP ROLE IF EXISTS {EXPORTER}"
-        noted = f"DELETE FROM kube_flask.applied WHERE name = '{EXPORTER}'"
-        psql(kubectl, primary(target).name, *drops, noted, database="repmgr")
+        drop_declared(target, kubectl, [EXPORTER], [EXPORTER])
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,6 @@ import json
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,15 +12,14 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.conftest import Measured, Recorded
 from e2e.support.http_writers import assert_all_served, with_http_writers
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, wait_new_primary
 from e2e.support.policy_enforcer import enforced
+from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
 pytestmark = [
@@ -87,14 +85,11 @@ Pod = dict[str, Any]
 
 
 @pytest.fixture
-def apply(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Apply]:
+def apply(settings: Settings, kubectl: Kubectl) -> Iterator[Apply]:
     """Yield a function that applies only the NetworkPolicies for given settings. Restore the defaults afterwards."""
 
     def applied(*sets: str) -> None:
-        aside = replace(settings, cache=tmp_path / ("set" if sets else "usual"))
-        aside.state.mkdir(exist_ok=True)
-        manifests.generate(Shell(settings.logs / "network.log"), aside, settings.preset, sets, settings.synth)
-        [file] = manifests.folder(aside).glob("*-network.k8s.yaml")
+        [file] = manifests_with(settings, *sets).glob("*-network.k8s.yaml")
         kubectl(*APPLY[settings.preset], f"--filename={file}")
 
     try:

@@ -2,9 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from dataclasses import replace
 from functools import partial
-from pathlib import Path
 
 import psycopg2
 import pytest
@@ -13,10 +11,9 @@ from chaos.targets.kind import KindTarget
 from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, pgpool_endpoints, primary, psql, switch_over, wait_healthy
-from e2e.support.release import image_tag_settings
+from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
 RELOADED_S = 20
@@ -30,22 +27,15 @@ Apply = Callable[[str], None]
 
 
 @pytest.fixture
-def apply(target: KindTarget, settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Apply]:
+def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[Apply]:
     """Yield a function that applies the manifests with one rule, or none, and waits until all instances have it."""
-    usual = manifests.folder(settings)
-    tags = image_tag_settings(usual)
-    aside = replace(settings, cache=tmp_path)
 
     def rejecting_rules() -> set[str]:
         return {psql(kubectl, instance, COUNT)[0] for instance in target.facts().members}
 
     def applied(rule: str) -> None:
-        if rule:
-            sets = [*tags, f"postgres.pg_hba={rule}"]
-            manifests.generate(
-                Shell(settings.logs / "pg_hba.log"), aside, settings.preset, sets, settings.synth
-            )
-        kubectl(*APPLY[settings.preset], f"--filename={manifests.folder(aside) if rule else usual}")
+        folder = manifests_with(settings, f"postgres.pg_hba={rule}") if rule else manifests.folder(settings)
+        kubectl(*APPLY[settings.preset], f"--filename={folder}")
         eventually(rejecting_rules, lambda seen: seen == {"1" if rule else "0"}, within=RELOADED_S)
 
     psql(kubectl, primary(target).name, f"CREATE ROLE {ROLE} LOGIN PASSWORD '{PASSWORD}'")

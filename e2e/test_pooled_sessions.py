@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
-from typing import Any
 
 import psycopg2
 import pytest
@@ -36,6 +35,7 @@ from e2e.support.platform import (
 )
 from e2e.support.waiting import eventually
 from e2e.test_documented_clients import APPLY, SYNTH
+from ha.tests.local_postgres import rows as execute
 
 NAME = "pooled"
 SERVER_SESSIONS = 20
@@ -78,12 +78,6 @@ TRACKED_PARAMETERS = {
 Client = Callable[..., connection]
 
 pytestmark = pytest.mark.no_faults
-
-
-def execute(session: connection, statement: str) -> list[tuple[Any, ...]]:
-    with session.cursor() as cursor:
-        cursor.execute(statement)
-        return cursor.fetchall() if cursor.description else []
 
 
 @pytest.fixture

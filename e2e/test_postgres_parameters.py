@@ -2,9 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -13,12 +11,11 @@ from chaos.targets.kind import KindTarget
 from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.planned_work import ROLLOUT_S
-from e2e.support.platform import primary, psql, wait_healthy
-from e2e.support.release import image_tag_settings
+from e2e.support.platform import pod_uids, primary, psql, wait_healthy
+from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
 RELOADED_S = 20
@@ -34,20 +31,12 @@ Apply = Callable[[dict[str, str]], None]
 
 
 @pytest.fixture
-def apply(target: KindTarget, settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Apply]:
+def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[Apply]:
     """Yield a function that applies the manifests with given parameters. Restore the originals afterwards."""
-    usual = manifests.folder(settings)
-    tags = image_tag_settings(usual)
-    aside = replace(settings, cache=tmp_path)
 
     def applied(parameters: dict[str, str]) -> None:
-        folder = usual
-        if parameters:
-            sets = [*tags, *(f"postgres.parameters.{name}={value}" for name, value in parameters.items())]
-            manifests.generate(
-                Shell(settings.logs / "parameters.log"), aside, settings.preset, sets, settings.synth
-            )
-            folder = manifests.folder(aside)
+        sets = [f"postgres.parameters.{name}={value}" for name, value in parameters.items()]
+        folder = manifests_with(settings, *sets) if sets else manifests.folder(settings)
         kubectl(*APPLY[settings.preset], f"--filename={folder}")
 
     try:
@@ -59,11 +48,6 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl, tmp_path: Pa
         wait_healthy(target)
 
 
-def pods(target: KindTarget) -> set[str]:
-    """Return the UIDs of the PostgreSQL pods."""
-    return {pod.uid for pod in target.access.kube.pods("postgres")}
-
-
 def parameter_values(target: KindTarget, kubectl: Kubectl, *names: str) -> set[tuple[str, ...]]:
     """Return the distinct values of these parameters across instances. The set has one element if all agree."""
     queries = [f"SELECT replace(current_setting('{name}'), ' ', '')" for name in names]
@@ -73,7 +57,7 @@ def parameter_values(target: KindTarget, kubectl: Kubectl, *names: str) -> set[t
 def test_a_reloadable_parameter_applies_without_restart_and_overrides_alter_system(
     target: KindTarget, kubectl: Kubectl, apply: Apply
 ) -> None:
-    probe, before = partial(parameter_values, target, kubectl, "work_mem"), pods(target)
+    probe, before = partial(parameter_values, target, kubectl, "work_mem"), pod_uids(target, "postgres")
     primary_name = primary(target).name
     reset = partial(psql, kubectl, primary_name, "ALTER SYSTEM RESET work_mem", "SELECT pg_reload_conf()")
     # `make up` reuses a cluster, on which an interrupted test run may have left this value.
@@ -93,7 +77,7 @@ def test_a_reloadable_parameter_applies_without_restart_and_overrides_alter_syst
     finally:
         reset()
     eventually(probe, lambda seen: seen == usual, within=RELOADED_S)
-    assert pods(target) == before
+    assert pod_uids(target, "postgres") == before
 
 
 @pytest.mark.full
@@ -104,7 +88,7 @@ def test_a_parameter_that_needs_a_restart_triggers_a_rollout(
     [(workers, libraries)] = probe()
     with recorded("drain") as live:
         for parameters in (AT_START, {}):
-            old = pods(target)
+            old = pod_uids(target, "postgres")
             apply(parameters)
             eventually(partial(rolled_out, target, old), bool, within=ROLLOUT_S)
             live.wait_steady(DEADLINES.served)
@@ -119,7 +103,10 @@ def test_a_parameter_that_needs_a_restart_triggers_a_rollout(
 def test_a_value_that_prevents_startup_stalls_the_rollout_at_the_first_instance(
     target: KindTarget, kubectl: Kubectl, apply: Apply
 ) -> None:
-    probe, before = partial(parameter_values, target, kubectl, "shared_preload_libraries"), pods(target)
+    probe, before = (
+        partial(parameter_values, target, kubectl, "shared_preload_libraries"),
+        pod_uids(target, "postgres"),
+    )
     # A rollout begins with the highest ordinal, but replaces the primary last.
     usual, first = probe(), max(set(target.facts().members) - {primary(target).name})
     apply({"shared_preload_libraries": "nobodys"})
@@ -129,7 +116,7 @@ def test_a_value_that_prevents_startup_stalls_the_rollout_at_the_first_instance(
     )
     eventually(probe, lambda seen: seen == usual, within=DEADLINES.served)
     time.sleep(STALLED_S)
-    assert len(pods(target) & before) == len(before) - 1
+    assert len(pod_uids(target, "postgres") & before) == len(before) - 1
     [ready] = [pod.ready for pod in target.access.kube.pods("postgres") if pod.name == first]
     assert not ready
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 
 import pytest
 
@@ -13,7 +12,7 @@ from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.conftest import ROOT
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql
+from e2e.support.platform import kube_flask_command, primary, psql
 from e2e.support.waiting import eventually
 
 COMMAND_S = 240
@@ -36,9 +35,8 @@ def test_a_dropped_table_comes_back(target: KindTarget, kubectl: Kubectl, settin
         psql(kubectl, pod, f"SET ROLE {NAME}", create, "SELECT pg_sleep(1)", database=NAME)
         [at] = psql(kubectl, pod, CLOCK)
         psql(kubectl, pod, "DROP TABLE orders", database=NAME)
-        where = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"
-        what = f"--namespace={settings.namespace}", f"--table={NAME}.orders", f"--at={at}", "--as=back"
-        printed = output_of([sys.executable, "-m", "cluster", "restore", *where, *what])
+        what = f"--table={NAME}.orders", f"--at={at}", "--as=back"
+        printed = output_of(kube_flask_command(settings, "restore", *what))
         assert "back.orders" in printed
         assert "equal the backup's" in printed
         owner = "SELECT tableowner FROM pg_tables WHERE tablename = 'orders'"

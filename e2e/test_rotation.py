@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import sys
 import threading
 import time
 import uuid
@@ -29,7 +28,14 @@ from cluster.settings import Settings
 from e2e.clients.declared import CREATED_S, declared, drop_declared
 from e2e.conftest import BUILD, ROOT, Measured
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
-from e2e.support.platform import pgbouncer_endpoints, pgpool_endpoints, primary, psql, wait_healthy
+from e2e.support.platform import (
+    kube_flask_command,
+    pgbouncer_endpoints,
+    pgpool_endpoints,
+    primary,
+    psql,
+    wait_healthy,
+)
 from e2e.support.refused_logins import RefusedLogins
 from e2e.support.waiting import eventually
 from ha.tests.busy_clients import busy_clients
@@ -154,11 +160,6 @@ class Application:
         ]
 
 
-def program(settings: Settings) -> list[str]:
-    aim = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"
-    return [sys.executable, "-m", "cluster", "rotate", *aim]
-
-
 @contextmanager
 def rotating(settings: Settings, *options: str, until: str = "") -> Iterator[None]:
     """Start the rotation and yield once its output contains `until`. On exit, assert that it succeeds."""
@@ -166,7 +167,9 @@ def rotating(settings: Settings, *options: str, until: str = "") -> Iterator[Non
     log.parent.mkdir(parents=True, exist_ok=True)
     with (
         log.open("w") as out,
-        subprocess.Popen([*program(settings), *options], cwd=ROOT, stdout=out, stderr=out) as command,
+        subprocess.Popen(
+            kube_flask_command(settings, "rotate", *options), cwd=ROOT, stdout=out, stderr=out
+        ) as command,
     ):
         try:
             eventually(

@@ -1,6 +1,5 @@
 """A role's Secret arrives in the application's namespace, follows changes, and needs a right on that Secret only."""
 
-import base64
 import json
 import subprocess
 import sys
@@ -41,8 +40,7 @@ def shop(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[D
 
 
 def values(kubectl: Kubectl, where: str, name: str = "db-shop") -> dict[str, str]:
-    data = kubectl.get("secret", name, f"--namespace={where}")["data"]
-    return {key: base64.b64decode(value).decode() for key, value in data.items()}
+    return kubectl.secret(name, f"--namespace={where}")
 
 
 def wait_for_copy(shop: Declared, role: str) -> dict[str, str]:

@@ -28,6 +28,7 @@ from e2e.support.planned_work import ROLLOUT_S, injected
 from e2e.support.platform import (
     CONNECT_S,
     pgbouncer_endpoints,
+    pod_uids,
     primary,
     psql,
     query,
@@ -37,7 +38,7 @@ from e2e.support.platform import (
 )
 from e2e.support.waiting import eventually
 from e2e.support.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
-from e2e.test_postgres_parameters import Apply, apply, parameter_values, pods, rolled_out  # noqa: F401  A fixture.
+from e2e.test_postgres_parameters import Apply, apply, parameter_values, rolled_out  # noqa: F401  A fixture.
 
 SESSIONS = 200
 MIN_DRAINS = 20
@@ -271,7 +272,7 @@ def test_a_parameter_that_needs_a_restart_applies_without_client_errors(
     busy: Writers,
     measured: Measured,
 ) -> None:
-    old = pods(target)
+    old = pod_uids(target, "postgres")
     apply({"autovacuum_max_workers": "4"})
     eventually(partial(rolled_out, target, old), bool, within=ROLLOUT_S)
     wait_healthy(target)

@@ -16,6 +16,7 @@ from chaos.targets.target import TargetError
 from cluster import deploy, manifests
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
+from e2e.clients.declared import names
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import primary, query, switch_over, wait_healthy, wait_new_primary
@@ -117,11 +118,6 @@ class Platform:
         """Delete the objects that exist only in the old manifests, such as completed Jobs."""
         if gone := sorted(names(old) - names(new)):
             self.kubectl("delete", "--ignore-not-found", *gone)
-
-
-def names(folder: Path) -> set[str]:
-    """Return the objects in a folder of manifests as `Kind/name`."""
-    return {f"{doc['kind']}/{doc['metadata']['name']}" for doc in manifests.documents(folder)}
 
 
 @pytest.fixture

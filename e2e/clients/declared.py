@@ -6,7 +6,6 @@ PostgreSQL in each database pod. A pooler is a pod that runs pgpool and PgBounce
 
 from __future__ import annotations
 
-import base64
 import json
 import sys
 import time
@@ -22,6 +21,7 @@ from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster import manifests
+from cluster.deploy import APPLY
 from cluster.images import builder
 from cluster.settings import Settings
 from e2e.conftest import BUILD
@@ -29,9 +29,10 @@ from e2e.support.documented import CommandRunner
 from e2e.support.kubectl import Kubectl
 from e2e.support.node_ports import DECLARED_READ_PORT, expose_read_service
 from e2e.support.platform import CONNECT_S, primary, psql, wait_healthy
+from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
-__all__ = ["Declared", "declared", "namespace"]
+__all__ = ["Declared", "applied", "declared", "drop_declared", "names", "namespace"]
 
 CREATED_S = 90
 """Timeout for a new database: a Job creates the Secrets, which agents and poolers poll every few seconds."""
@@ -59,8 +60,7 @@ class Declared:
 
         With `password_from`, the Secret is empty until the agent has read that password.
         """
-        data = self.kubectl.get("secret", f"db-{role.replace('_', '-')}").get("data", {})
-        return {key: base64.b64decode(value).decode() for key, value in data.items()}
+        return self.kubectl.secret(f"db-{role.replace('_', '-')}")
 
     def environment(self, role: str, *, pooled: bool = False) -> dict[str, str]:
         """Return the variables that `envFrom` would set, with addresses that are reachable from this machine.
@@ -137,6 +137,25 @@ def declared(
             kubectl("delete", "--ignore-not-found", *gone)
 
 
+@contextmanager
+def applied(
+    target: KindTarget, kubectl: Kubectl, settings: Settings, wanted: Mapping[str, Any]
+) -> Iterator[None]:
+    """Apply the manifests with further settings, without waiting. On exit, remove what they declared and added."""
+    file = settings.state / "declared.json"
+    file.write_text(json.dumps(wanted))
+    before, more = manifests.folder(settings), manifests_with(replace(settings, files=(file,)))
+    try:
+        kubectl(*APPLY[settings.preset], f"--filename={more}")
+        yield
+    finally:
+        kubectl(*APPLY[settings.preset], f"--filename={before}")
+        wait_healthy(target)
+        kubectl("delete", "--ignore-not-found", *names(more) - names(before))
+        databases = list(wanted["databases"])
+        drop_declared(target, kubectl, databases, [*databases, *wanted.get("roles", {})])
+
+
 def typist(settings: Settings, folder: Path) -> CommandRunner:
     """Return a runner that redirects the manual's commands to the test cluster."""
     tags = builder.loaded_tags(settings).items()
@@ -166,8 +185,10 @@ def drop_declared(
     """Drop the databases, roles and Secrets. Agents never drop them, even when they are no longer declared."""
     kubectl("delete", "--ignore-not-found", *(f"secret/db-{role.replace('_', '-')}" for role in roles))
     primary_name = primary(target).name
-    drops = [f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)' for name in databases]
-    psql(kubectl, primary_name, *drops, *(f'DROP ROLE IF EXISTS "{name}"' for name in roles))
+    # Each DROP DATABASE forces a checkpoint, so one call for many of them would time out.
+    for name in databases:
+        psql(kubectl, primary_name, f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)')
+    psql(kubectl, primary_name, *(f'DROP ROLE IF EXISTS "{name}"' for name in roles))
     # Delete the agent's record that it created these names. Otherwise, when they are declared again, the agent treats
     # them as lost objects and waits a minute before it creates them.
     listed = ", ".join(f"'{name}'" for name in roles)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import subprocess
@@ -108,3 +109,8 @@ class Kubectl:
         """Return the parsed JSON of `kubectl get`, or just the items if the result is a list."""
         answer = json.loads(self("get", *args, "--output=json"))
         return answer["items"] if answer["kind"] == "List" else answer
+
+    def secret(self, *args: str) -> dict[str, str]:
+        """Return the decoded values of a Secret. Raises Refused if it does not exist."""
+        data = self.get("secret", *args).get("data", {})
+        return {key: base64.b64decode(value).decode() for key, value in data.items()}

@@ -7,6 +7,7 @@ the object through which the chaos suite reaches the cluster.
 from __future__ import annotations
 
 import json
+import sys
 import time
 from contextlib import closing
 from typing import Any
@@ -19,14 +20,17 @@ from chaos.deadlines import DEADLINES
 from chaos.kube import COMPONENT
 from chaos.targets.health import STATUS, Server
 from chaos.targets.kind import KindTarget
+from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
 __all__ = [
     "assert_no_primary",
     "crashes",
+    "kube_flask_command",
     "log_in",
     "pgbouncer_endpoints",
+    "pod_uids",
     "primaries",
     "primary",
     "psql",
@@ -52,6 +56,17 @@ def crashes(kubectl: Kubectl, since: str) -> list[str]:
     """Return pgpool's log lines about crashed child processes after a time from `since_now`. Raises Refused."""
     pods = (f"--selector={COMPONENT}=pgpool", "--container=pgpool", "--prefix", "--tail=-1")
     return [line for line in kubectl("logs", *pods, since).splitlines() if CRASH in line]
+
+
+def kube_flask_command(settings: Settings, *words: str) -> list[str]:
+    """Return a `kube-flask` command line for the cluster and namespace of the settings."""
+    cluster = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"
+    return [sys.executable, "-m", "cluster", *words, *cluster, f"--namespace={settings.namespace}"]
+
+
+def pod_uids(target: KindTarget, *workloads: str) -> set[str]:
+    """Return the UIDs of the workloads' pods, which change when a pod is replaced."""
+    return {pod.uid for name in workloads for pod in target.access.kube.pods(name)}
 
 
 def primaries(target: KindTarget) -> list[Server]:

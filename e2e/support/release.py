@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from cluster import manifests
-from cluster.content import Stamp
+from cluster.content import Stamp, content_key
 from cluster.images import builder, publish
 from cluster.kind import load_images
 from cluster.offline import sources
@@ -27,7 +27,6 @@ __all__ = [
     "SECOND",
     "THIRD",
     "git",
-    "image_tag_settings",
     "manifests_of",
     "manifests_with",
     "sources_of",
@@ -111,19 +110,12 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
 def manifests_with(settings: Settings, *more: str) -> Path:
     """Synthesize the current manifests with additional settings, and return their folder. Raises StepFailed."""
     tags = [f"images.tag.{image}={tag}" for image, tag in builder.loaded_tags(settings).items()]
-    there = replace(settings, cache=settings.cache / "+".join(more))
+    there = replace(settings, cache=settings.cache / "variants" / content_key([], *more, root=settings.root))
     there.state.mkdir(parents=True, exist_ok=True)
     manifests.generate(
         Shell(settings.logs / "synth.log"), there, there.preset, [*tags, *more], settings.synth
     )
     return manifests.folder(there)
-
-
-def image_tag_settings(folder: Path) -> list[str]:
-    """Return the `--set` values that give other manifests the image tags of those in this folder."""
-    names = manifests.image_names(manifests.documents(folder))
-    images = [name.rpartition("/")[2].split(":", 1) for name in names]
-    return [f"images.tag.{name}={tag}" for name, tag in images]
 
 
 def images_of(release: Settings, commit: str) -> Mapping[str, str]:

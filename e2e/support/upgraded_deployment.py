@@ -18,6 +18,7 @@ from chaos.deadlines import DEADLINES
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE, Writers, write
+from ha.tests.local_postgres import rows
 from synth.settings.versions import MAJORS
 
 OLD, NEW = min(MAJORS), max(MAJORS)
@@ -191,12 +192,8 @@ class PooledWriters(Writers):
         return self
 
     def _query(self, statement: str) -> list[tuple[object, ...]]:
-        with (
-            closing(eventually(self._connect, bool, within=DEADLINES.service)) as session,
-            session.cursor() as cursor,
-        ):
-            cursor.execute(statement)
-            return cursor.fetchall() if cursor.description else []
+        with closing(eventually(self._connect, bool, within=DEADLINES.service)) as session:
+            return rows(session, statement)
 
     def keep_sessions(self, many: int, every_s: float) -> None:
         """Start writers that never reconnect."""
