@@ -3,6 +3,9 @@
 The enforcer is an unmodified kube-network-policies, which accepts or drops each new connection. Its own rules need the
 nftables `queue` statement, which some kernels lack. On those kernels the enforcer logs an error but still listens on
 the netfilter queue. This module therefore adds an iptables rule that sends the packets to that queue.
+
+The enforcer would rewrite its own rules whenever a pod of its node changes, and each attempt can drop queued packets.
+It therefore gets a node name that no pod has. Its verdicts do not depend on that name.
 """
 
 from __future__ import annotations
@@ -36,7 +39,8 @@ mkdir -p $account
 cp /etc/kubernetes/pki/ca.crt $account/
 printf %s "$2" > $account/token
 KUBERNETES_SERVICE_HOST=$1 KUBERNETES_SERVICE_PORT=443 setsid timeout {LIFETIME_S} \\
-  $program --metrics-bind-address=127.0.0.1:9080 --netfilter-bug-1766-fix=false < /dev/null > $log 2>&1 &
+  $program --hostname-override=no-node \\
+  --metrics-bind-address=127.0.0.1:9080 --netfilter-bug-1766-fix=false < /dev/null > $log 2>&1 &
 echo $! > $pid
 for _ in $(seq 80); do listens && break; sleep 0.5; done
 listens || {{ tail -n 3 $log >&2; exit 1; }}
