@@ -1,6 +1,5 @@
 """An application keeps the password and the Secret of a chart that is removed, and its role creates what it needs."""
 
-import base64
 import json
 import sys
 from collections.abc import Iterator
@@ -82,8 +81,8 @@ def test_the_application_outlasts_the_charts_secret(
     assert kubectl.get("secret", CHART)["data"].keys() == {"password"}
 
     check_policy(kubectl, shop.namespace)
-    copy = eventually(lambda: kubectl.get("secret", CHART)["data"], bool, within=FOLLOWED_S)
-    assert [base64.b64decode(copy[key]).decode() for key in ("username", "password")] == ["shop", PASSWORD]
+    copy = eventually(lambda: kubectl.secret(CHART), bool, within=FOLLOWED_S)
+    assert (copy["username"], copy["password"]) == ("shop", PASSWORD)
 
     creations = (
         "CREATE ROLE kid LOGIN PASSWORD 'kid'",

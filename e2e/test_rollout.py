@@ -7,7 +7,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.platform import primary, switch_over, wait_healthy
+from e2e.support.platform import pod_uids, primary, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 
 ROLLOUT_S = 600
@@ -24,15 +24,13 @@ pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
 def test_a_rollout_switches_over_once_wherever_the_primary_is(
     target: KindTarget, kubectl: Kubectl, ordinal: int
 ) -> None:
-    name, kube = target.facts().members[ordinal], target.access.kube
+    name = target.facts().members[ordinal]
     if primary(target).name != name:
         switch_over(target, kubectl, name)
         wait_healthy(target)
-    old, before = primary(target), {pod.uid for pod in kube.pods("postgres")}
+    old, before = primary(target), pod_uids(target, "postgres")
     kubectl("rollout", "restart", "statefulset/postgres")
-    eventually(
-        lambda: {pod.uid for pod in kube.pods("postgres")} & before, lambda left: not left, within=ROLLOUT_S
-    )
+    eventually(lambda: pod_uids(target, "postgres") & before, lambda left: not left, within=ROLLOUT_S)
     wait_healthy(target)
     assert primary(target).timeline == old.timeline + 1
 

@@ -25,7 +25,7 @@ from cluster import manifests
 from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.platform import pgpool_endpoints, psql, query, switch_over, wait_new_primary
+from e2e.support.platform import pgpool_endpoints, pod_uids, psql, query, switch_over, wait_new_primary
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 from ha.base.settings import SECRETS
@@ -132,9 +132,7 @@ def test_scaling_from_three_to_five_instances_and_back(
     recorded: Recorded,
     measured: Measured,
 ) -> None:
-    def pods() -> set[str]:
-        return {pod.uid for name in ("postgres", "pgpool", "todo") for pod in target.access.kube.pods(name)}
-
+    pods = partial(pod_uids, target, "postgres", "pgpool", "todo")
     before = pods()
     with recorded(WRITERS.slowed(SHARE_TESTED), MORE_PODS) as live:
         moments = [time.monotonic()]

@@ -19,7 +19,7 @@ from cluster.shell import Shell, StepFailed
 from e2e.clients.declared import names
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
-from e2e.support.platform import primary, query, switch_over, wait_healthy, wait_new_primary
+from e2e.support.platform import pod_uids, primary, query, switch_over, wait_healthy, wait_new_primary
 from e2e.support.release import AS_IN_PRODUCTION, COMMIT, FIRST, FOURTH, SECOND, manifests_of, manifests_with
 from e2e.support.waiting import eventually
 
@@ -99,7 +99,7 @@ class Platform:
 
     def pods(self) -> set[str]:
         """Return the pod UIDs of all workloads."""
-        return {pod.uid for _, name in WORKLOADS for pod in self.target.access.kube.pods(name)}
+        return pod_uids(self.target, *(name for _, name in WORKLOADS))
 
     def data(self) -> dict[str, str]:
         """Return the inode of each instance's data directory, which changes if the instance is cloned."""

@@ -119,22 +119,15 @@ def declared(
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "my.yaml").write_text(json.dumps(wanted))
     found = Declared(target, kubectl, settings.namespace, typist(settings, folder))
-    databases, roles = list(wanted["databases"]), [*wanted["databases"], *wanted.get("roles", {})]
     expose_read_service(kubectl, READ_SERVICE, DECLARED_READ_PORT)
     try:
         found.run_blocks(commands)
-        for name in databases:
+        for name in wanted["databases"]:
             eventually(lambda name=name: found.query(name, "SELECT 1"), bool, within=CREATED_S)
         yield found
     finally:
         kubectl("delete", "service", READ_SERVICE)
-        found.run_blocks([f"kubectl apply --server-side --force-conflicts -f {manifests.folder(settings)}"])
-        time.sleep(UNDECLARE_DELAY_S)
-        wait_healthy(target)
-        drop_declared(target, kubectl, databases, roles)
-        # This includes the Job: a completed Job would not run again when the same databases are declared later.
-        if gone := sorted(names(folder / "dist") - names(manifests.folder(settings))):
-            kubectl("delete", "--ignore-not-found", *gone)
+        _undeclare(target, kubectl, settings, wanted, folder / "dist")
 
 
 @contextmanager
@@ -144,16 +137,26 @@ def applied(
     """Apply the manifests with further settings, without waiting. On exit, remove what they declared and added."""
     file = settings.state / "declared.json"
     file.write_text(json.dumps(wanted))
-    before, more = manifests.folder(settings), manifests_with(replace(settings, files=(file,)))
+    more = manifests_with(replace(settings, files=(file,)))
     try:
         kubectl(*APPLY[settings.preset], f"--filename={more}")
         yield
     finally:
-        kubectl(*APPLY[settings.preset], f"--filename={before}")
-        wait_healthy(target)
-        kubectl("delete", "--ignore-not-found", *names(more) - names(before))
-        databases = list(wanted["databases"])
-        drop_declared(target, kubectl, databases, [*databases, *wanted.get("roles", {})])
+        _undeclare(target, kubectl, settings, wanted, more)
+
+
+def _undeclare(
+    target: KindTarget, kubectl: Kubectl, settings: Settings, wanted: Mapping[str, Any], folder: Path
+) -> None:
+    """Apply the original manifests, and remove what `wanted` declared and the manifests in `folder` added."""
+    kubectl(*APPLY[settings.preset], f"--filename={manifests.folder(settings)}")
+    time.sleep(UNDECLARE_DELAY_S)
+    wait_healthy(target)
+    # This includes the Job: a completed Job would not run again when the same databases are declared later.
+    if added := names(folder) - names(manifests.folder(settings)):
+        kubectl("delete", "--ignore-not-found", *added)
+    databases = list(wanted["databases"])
+    drop_declared(target, kubectl, databases, [*databases, *wanted.get("roles", {})])
 
 
 def typist(settings: Settings, folder: Path) -> CommandRunner:

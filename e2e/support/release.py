@@ -110,7 +110,8 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
 def manifests_with(settings: Settings, *more: str) -> Path:
     """Synthesize the current manifests with additional settings, and return their folder. Raises StepFailed."""
     tags = [f"images.tag.{image}={tag}" for image, tag in builder.loaded_tags(settings).items()]
-    there = replace(settings, cache=settings.cache / "variants" / content_key([], *more, root=settings.root))
+    key = content_key([], *more, *(file.read_text() for file in settings.files), root=settings.root)
+    there = replace(settings, cache=settings.cache / "variants" / key)
     there.state.mkdir(parents=True, exist_ok=True)
     manifests.generate(
         Shell(settings.logs / "synth.log"), there, there.preset, [*tags, *more], settings.synth
