@@ -42,11 +42,13 @@ def folder_of(test: str) -> str:
 
 
 def _pods(kubectl: Kubectl) -> list[tuple[str, ...]]:
-    """Return the namespace and name of each pod in the platform's namespace, and in the tests' other installations."""
+    """Return the namespace and name of each pod in the platform's namespace, or beside another installation."""
     get = "get", "pods", "--no-headers", "--output=custom-columns=A:.metadata.namespace,B:.metadata.name"
     try:
-        listed = kubectl(*get) + kubectl(*get, "--all-namespaces", f"--selector={PART_OF}")
-        return sorted({tuple(line.split()) for line in listed.splitlines()})
+        ours = kubectl(*get) + kubectl(*get, "--all-namespaces", f"--selector={PART_OF}")
+        pods = (tuple(line.split()) for line in kubectl(*get, "--all-namespaces").splitlines())
+        namespaces = {line.split()[0] for line in ours.splitlines()}
+        return [pod for pod in pods if pod[0] in namespaces]
     except (subprocess.CalledProcessError, subprocess.TimeoutExpired):
         return []
 
