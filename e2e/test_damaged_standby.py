@@ -52,10 +52,10 @@ def test_a_damaged_primary_switches_over_and_is_cloned(target: KindTarget, kubec
 
 
 def test_a_damaged_standby_votes_for_the_intact_one(target: KindTarget, kubectl: Kubectl) -> None:
-    old = primary(target)
+    old, since = primary(target), since_now()
     damaged = destroy(target, kubectl, "4")
     eventually(
-        lambda: kubectl("logs", damaged, "--container=postgres", "--since=10s"),
+        lambda: kubectl("logs", damaged, "--container=postgres", since),
         lambda log: "cannot open its databases" in log,
         within=DEADLINES.service,
     )
