@@ -12,16 +12,16 @@
   promise: Up to three simultaneous random faults lose no acknowledged write.
 - promise: PgBouncer sessions survive a drain of the primary's node, unless their pooler pod is on it.
   tests: ["e2e/test_switchover.py -m full -k documented_clients"]
-  release: 0.15.0
-  measured: "20 drains, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 21,120 transactions. Longest wait, median / p95: 0.5 / 0.6 s"
+  release: "`6cbf237a75be`, 2 GHz Xeon"
+  measured: "20 drains, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 26,572 transactions. Longest wait, median / p95 / maximum: 0.9 / 1.5 / 3.2 s"
 - promise: PgBouncer sessions survive a switchover, and the PostgreSQL rollout for a changed parameter.
   tests: ["e2e/test_switchover.py -m 'full or not full' -k \"without_client_errors or outlasts\""]
-  release: 0.15.0
-  measured: "One run each, 200 sessions: 0 errors. Longest wait 0.7 s, or 2.9 s when a long transaction had to be terminated"
+  release: "`6cbf237a75be`, 2 GHz Xeon"
+  measured: "One run each, 200 sessions: 0 errors. Longest wait 1.2 s, or 3.7 s when a long transaction had to be terminated"
 - promise: In a failover, PgBouncer clients do not queue behind connections to the failed primary.
   tests: ["e2e/test_switchover.py -m 'full or not full' -k \"lost_primary or node_that_is_cut_off\""]
-  release: 0.15.0
-  measured: "40 transactions/s. Pod killed, one run: 4 errors, longest wait 0.6 s. Node cut off, one run: 2 errors, 3.3 s"
+  release: "`6cbf237a75be`, 2 GHz Xeon"
+  measured: "40 transactions/s. Pod killed, one run: 12 errors, longest wait 2.8 s. Node cut off, one run: 18 errors, 4.2 s"
 - promise: Two pooler pods hold 5,000 PgBouncer clients, 50 of them active.
   tests: ["e2e/test_many_clients.py -m full"]
   release: 0.15.0
