@@ -13,7 +13,7 @@ from chaos.kube import PodInfo
 from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, status, switch_over, wait_healthy
+from e2e.support.platform import pod_uids, primary, status, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 from e2e.test_rollout import deletion_errors
 
@@ -116,7 +116,7 @@ def test_the_printed_command_ends_the_hold_of_a_primary_without_the_api_server(
         lambda seen: seen == "true",
         within=SOON_S,
     )
-    held, before = kube.pod(name), {pod.uid for pod in kube.pods("postgres")}
+    held, before = kube.pod(name), pod_uids(target, "postgres")
     with ExitStack() as stack:
         close_api_server(stack, target, kubectl, [held])
         warning(kubectl, name, f"{name} cannot reach the Kubernetes API server")
@@ -129,10 +129,8 @@ def test_the_printed_command_ends_the_hold_of_a_primary_without_the_api_server(
         assert {pod.uid for pod in kube.pods("postgres") if not pod.ending} == before
         kubectl(*shlex.split(command)[1:])
         eventually(
-            lambda: {pod.uid for pod in kube.pods("postgres")},
+            lambda: pod_uids(target, "postgres"),
             lambda seen: held.uid not in seen,
             within=DEADLINES.healthy,
         )
-    eventually(
-        lambda: {pod.uid for pod in kube.pods("postgres")} & before, lambda left: not left, within=ROLLOUT_S
-    )
+    eventually(lambda: pod_uids(target, "postgres") & before, lambda left: not left, within=ROLLOUT_S)

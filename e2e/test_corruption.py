@@ -58,10 +58,11 @@ def test_a_standby_with_unread_damage_is_recloned_and_not_promoted(
 ) -> None:
     old = primary(target)
     damaged, intact = sorted(set(target.facts().members) - {old.name})
+    since = since_now()
     corrupt(kubectl, table_file, old.name, damaged)
     assert wait_new_primary(target, old, within=DEADLINES.served).name == intact
     for name in (old.name, damaged):
-        logs = partial(kubectl, "logs", name, "--container=postgres", f"--since={DEADLINES.healthy:.0f}s")
+        logs = partial(kubectl, "logs", name, "--container=postgres", since)
         eventually(logs, lambda seen: "decision clone: corrupt pages" in seen, within=DEADLINES.healthy)
     eventually(lambda: status(kubectl, intact)["why"], lambda why: not why, within=DEADLINES.healthy)
     for name in target.facts().members:

@@ -12,7 +12,7 @@ from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import log_in, pgpool_endpoints, primary, psql, switch_over, wait_healthy
+from e2e.support.platform import log_in, pgpool_endpoints, pod_uids, primary, psql, switch_over, wait_healthy
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
@@ -60,7 +60,7 @@ def test_a_rule_that_rejects_everyone_applies_without_restart_and_spares_the_pla
     target: KindTarget, kubectl: Kubectl, apply: Apply
 ) -> None:
     as_role = partial(refusal, target, user=ROLE, password=PASSWORD, dbname="postgres")
-    before = {pod.uid for pod in target.access.kube.pods("postgres")}
+    before = pod_uids(target, "postgres")
     eventually(as_role, lambda error: not error, within=RELOADED_S)
 
     apply("host all all all reject")
@@ -72,4 +72,4 @@ def test_a_rule_that_rejects_everyone_applies_without_restart_and_spares_the_pla
     apply("")
     eventually(as_role, lambda error: not error, within=RELOADED_S)
     wait_healthy(target)
-    assert {pod.uid for pod in target.access.kube.pods("postgres")} == before
+    assert pod_uids(target, "postgres") == before

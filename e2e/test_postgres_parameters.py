@@ -12,7 +12,7 @@ from cluster import manifests
 from cluster.deploy import APPLY
 from cluster.settings import Settings
 from e2e.conftest import Recorded
-from e2e.support.kubectl import Kubectl
+from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.planned_work import ROLLOUT_S
 from e2e.support.platform import pod_uids, primary, psql, wait_healthy
 from e2e.support.release import manifests_with
@@ -66,8 +66,8 @@ def test_a_reloadable_parameter_applies_without_restart_and_overrides_alter_syst
     apply({"work_mem": "17MB"})
     eventually(probe, lambda seen: seen == {("17MB",)}, within=RELOADED_S)
     try:
+        log = partial(kubectl, "logs", primary_name, "--container=postgres", since_now())
         psql(kubectl, primary_name, "ALTER SYSTEM SET work_mem = '33MB'", "SELECT pg_reload_conf()")
-        log = partial(kubectl, "logs", primary_name, "--container=postgres", "--since=1m")
         eventually(
             log, lambda output: "wins over ALTER SYSTEM: work_mem = '17MB'" in output, within=RELOADED_S
         )

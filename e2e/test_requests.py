@@ -19,7 +19,7 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE, Measured, Recorded
 from e2e.support.http_writers import assert_all_served
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql
+from e2e.support.platform import pod_uids, primary, psql
 from e2e.support.waiting import eventually
 
 FAULTS = (
@@ -67,7 +67,7 @@ def test_no_request_fails_during_a_rollout(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded, measured: Measured, workload: str
 ) -> None:
     def pods() -> set[str]:
-        return {pod.uid for pod in target.access.kube.pods(workload.partition("/")[2])}
+        return pod_uids(target, workload.partition("/")[2])
 
     before = pods()
     with recorded(with_workloads("quiet", PAGES)) as live:
