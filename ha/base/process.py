@@ -331,7 +331,7 @@ def process(pid: int, proc: str | Path = "/proc") -> tuple[int, str, int, str] |
     try:
         # This runs four times a second for dozens of processes, where pathlib would cost noticeable CPU time.
         file = os.open(f"{proc}/{pid}/stat", os.O_RDONLY)
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return None
     try:
         stat = os.read(file, 4096).decode(errors="replace")

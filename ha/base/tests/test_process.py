@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ha.base.process import Child, CommandFailed, Reaper, catches, ends, run, stop
+from ha.base.process import Child, CommandFailed, Reaper, catches, ends, process, run, stop
 
 
 def test_output_of_both_streams_is_returned() -> None:
@@ -153,3 +153,14 @@ def test_a_signal_is_caught_only_once_its_handler_is_installed():
 
 def test_the_output_is_complete_although_a_grandchild_still_holds_it_open() -> None:
     assert run(["sh", "-c", "echo out; echo error >&2; sleep 2 &"], timeout_s=10) == "out\nerror\n"
+
+
+def test_a_process_that_is_reaped_during_the_path_lookup_is_gone(tmp_path: Path) -> None:
+    with subprocess.Popen(["true"]) as child:
+        # The open directory holds the lookup at the point where the kernel has just resolved /proc/PID.
+        directory = os.open(f"/proc/{child.pid}", os.O_RDONLY)
+    (tmp_path / str(child.pid)).symlink_to(f"/proc/self/fd/{directory}")
+    try:
+        assert process(child.pid, tmp_path) is None
+    finally:
+        os.close(directory)
