@@ -158,7 +158,7 @@ class Archiving:
         self._keeping = threading.Lock()
         self._calm_at, self._restart = 0.0, False
         self.error, self._failure_log = "", FailureLog(log)
-        self._failures, self._not_before, self._succeeded_at = 0, 0.0, time.monotonic()
+        self._not_before, self._succeeded_at = 0.0, time.monotonic()
         self._beaten, self._beaten_in = float("-inf"), 0
 
     def prepare(self) -> None:
@@ -223,7 +223,7 @@ class Archiving:
             return
         try:
             self.run_once()
-            self._failures, self.error = 0, ""
+            self.error = ""
             self._failure_log.reset()
             self._succeeded_at = time.monotonic()
         except (CommandFailed, psycopg2.Error, SettingsError, OSError, ValueError) as error:
@@ -232,8 +232,8 @@ class Archiving:
                 self._record_failure(failed(error))
 
     def _record_failure(self, why: str) -> None:
-        self._failures, self._is_flowing = self._failures + 1, False
-        pause = back_off_s(self._failures, AGAIN_S, MAX_PAUSE_S)
+        self._is_flowing = False
+        pause = back_off_s(self._failure_log.in_a_row + 1, AGAIN_S, MAX_PAUSE_S)
         self._not_before = time.monotonic() + pause
         self._failure_log.report(f"WAL archiving failed, retrying in {pause:.0f} s", why)
         self.error = why

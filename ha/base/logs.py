@@ -12,7 +12,16 @@ import re
 import time
 from typing import TextIO
 
-__all__ = ["LASTING_S", "Crashes", "FailureLog", "choose_log_level", "failure_level", "log_to", "one_line"]
+__all__ = [
+    "LASTING_FAILURES",
+    "LASTING_S",
+    "Crashes",
+    "FailureLog",
+    "choose_log_level",
+    "failure_level",
+    "log_to",
+    "one_line",
+]
 
 LEVEL = "HA_LOG_LEVEL"
 FAILURES_IN_A_ROW = 5
@@ -76,19 +85,20 @@ class FailureLog:
 
     def __init__(self, log: logging.Logger) -> None:
         self._log = log
-        self._count = 0
+        self.in_a_row = 0
+        """The number of failures that were reported since the last reset."""
         self._since = self._logged_at = -math.inf
         self._logged: tuple[int, str] | None = None
 
     def reset(self) -> None:
         """Begin a new series with the next failure, as after a success."""
-        self._count = 0
+        self.in_a_row = 0
 
     def report(self, what: str, error: Exception | str) -> None:
         """Log `what: error`. A PostgreSQL that is starting or stopping is no reason for a warning, until that lasts."""
         now, line = time.monotonic(), f"{what}: {str(error).strip()}"
-        self._since, self._count = self._since if self._count else now, self._count + 1
-        is_lasting = now - self._since >= LASTING_S and self._count >= LASTING_FAILURES
+        self._since, self.in_a_row = self._since if self.in_a_row else now, self.in_a_row + 1
+        is_lasting = now - self._since >= LASTING_S and self.in_a_row >= LASTING_FAILURES
         is_expected = CANNOT_CONNECT_NOW in line
         level = logging.ERROR if is_lasting else logging.INFO if is_expected else logging.WARNING
         # A process ID, a time or a longer back-off does not make it another failure.

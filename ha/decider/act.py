@@ -16,7 +16,7 @@ import psycopg2
 
 from ha.backup.pgbackrest import failed
 from ha.base import timeouts
-from ha.base.logs import LASTING_S, Crashes, FailureLog, one_line
+from ha.base.logs import LASTING_FAILURES, LASTING_S, Crashes, FailureLog, one_line
 from ha.base.process import STABLE_S, restart_in_s
 from ha.base.settings import SettingsError
 from ha.decider import action as do
@@ -48,8 +48,8 @@ log = logging.getLogger("ha.node")
 FAILURES = (psycopg2.Error, RuntimeError, OSError)
 """The errors after which the next tick decides again. Any other error within a tick ends the agent."""
 DONE = Reply(True)
-ERROR_SHOWN_S, LASTING_FAILURES = 5.0, 3
-"""`ha status` shows the error of an action that has failed this recently, and this many times in a row."""
+ERROR_SHOWN_S = 5.0
+"""`ha status` shows the error of an action that has failed this recently, and LASTING_FAILURES times in a row."""
 
 
 class Executor:

@@ -116,7 +116,7 @@ class Follower:
 
     def run(self) -> None:
         """Follow until the copy is sealed, the site is active or the pod terminates. Errors are retried."""
-        self.progress, self._listed_for, failures = Progress(), None, 0
+        self.progress, self._listed_for = Progress(), None
         self._failing_since = self._stuck_at = None
         failure_log = FailureLog(log)
         try:
@@ -124,12 +124,12 @@ class Follower:
                 self._site.changed.clear()
                 marker = self._site.record.marker
                 try:
-                    pause_s, failures = self._run_once(), 0
+                    pause_s = self._run_once()
                     failure_log.reset()
                 except Abandoned:
                     return
                 except (*REPOSITORY_ERRORS, Unreachable) as error:
-                    failures, self.error = failures + 1, failed(error)
+                    failures, self.error = failure_log.in_a_row + 1, failed(error)
                     self._stuck_at = marker if self._note_failure() >= LASTING_S else None
                     is_awaited = self._site.record.is_activating
                     pause_s = AGAIN_S if is_awaited else back_off_s(failures, AGAIN_S, MAX_PAUSE_S)
