@@ -173,7 +173,6 @@ def test_a_lost_primary_fails_only_in_flight_transactions(
     in_flight = [one for one in busy.attempts(since=at) if one.began <= noticed]
     measured("under_way", len(in_flight))
     measured("errors", len(busy.failed()))
-    measured("turned_away", sum("login has been failing" in one.error for one in busy.failed()))
     measured("longest_wait_s", busy.longest_wait_s())
     assert not_in_flight(busy, at, noticed) == []
     assert busy.lost() == set()

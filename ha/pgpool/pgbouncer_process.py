@@ -32,6 +32,7 @@ from ha.pgpool.config import own_passwords
 from ha.pgpool.connection_budget import LOOKUPS, budget
 from ha.pgpool.lookup_role import LookupRole
 from ha.pgpool.pgbouncer_limits import CONSOLE, Limiter
+from ha.pgpool.pgbouncer_pipeline import ENVIRONMENT, PKT_BUF, SBUF_LOOPCNT, after_other_sockets, pipeline
 from ha.postgres.sessions.platform_sessions import HOME
 from ha.postgres.sessions.sql import QueryFailed, wait
 
@@ -115,11 +116,6 @@ def _own_address(toward: str) -> str:
         return str(probe.getsockname()[0])
 
 
-def _query(command: str) -> bytes:
-    """Return the protocol's message for a simple query."""
-    return b"Q" + (len(command) + 5).to_bytes(4) + command.encode() + b"\0"
-
-
 def _text(value: Any) -> Any:
     """Decode a console value. Clients choose role and database names, which need not be valid UTF-8."""
     return value.decode(errors="surrogateescape") if isinstance(value, bytes) else value
@@ -177,7 +173,7 @@ class Pgbouncer(Child):
         (self._run / f".s.PGSQL.{self._pooled.port}").unlink(missing_ok=True)
         self._has_answered = self._may_refuse = False
         self._timeout_s = CONSOLE_S
-        child = self._spawn([PGBOUNCER, str(self._run / INI)], process_group=0)
+        child = self._spawn([PGBOUNCER, str(self._run / INI)], process_group=0, env=os.environ | ENVIRONMENT)
         resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._max_files, self._max_files))
         self._restarts.started_at = now
         log.info("PgBouncer started, pid %d, for %d clients", child.pid, self._clients)
@@ -259,6 +255,8 @@ class Pgbouncer(Child):
             key=key,
             mode=settings.tls.mode,
             wait_s=self._wait_s,
+            pkt_buf=PKT_BUF,
+            sbuf_loopcnt=SBUF_LOOPCNT,
             resets=settings.pooled_reset and not settings.failpoints.on("pooled-reset-off"),
         )
         put(self._run / INI, text)
@@ -308,7 +306,7 @@ class Pgbouncer(Child):
         if self.is_paused:
             return
         self._finish_logins(logins_s)
-        self._enter("paused", "PAUSE")
+        self._enter("paused", pipeline("PAUSE"))
 
     def _finish_logins(self, within_s: float) -> None:
         self.limiter.forget()
@@ -316,15 +314,15 @@ class Pgbouncer(Child):
             self.execute("SET default_pool_size = 1")
         _within(within_s, lambda: not any(row["sv_login"] for row in self.execute("SHOW POOLS")))
 
-    def _enter(self, state: str, *commands: str) -> None:
-        """Send the commands in one write, so that PgBouncer reads no client between them, and wait for `state`.
+    def _enter(self, state: str, messages: bytes) -> None:
+        """Send a pipeline of commands in a new console session, and wait for `state`.
 
         psycopg2 cannot do that. PAUSE and SUSPEND answer only when the last transaction has finished, and stay in
         effect after this session closes.
         """
         try:
             with closing(self._connect(time.monotonic() + self._timeout_s)) as session:
-                os.write(session.fileno(), b"".join(map(_query, commands)))
+                os.write(session.fileno(), messages)
                 self._await(state)
         except psycopg2.Error as error:
             raise QueryFailed(str(error).strip()) from error
@@ -345,7 +343,7 @@ class Pgbouncer(Child):
         other clients' input in their sockets.
         """
         try:
-            self._enter("suspended", "RESUME", "SUSPEND")
+            self._enter("suspended", after_other_sockets("RESUME", "SUSPEND"))
             if not _within(FIRST_LOGINS_S, lambda: not any(map(_lacks_server, self.execute("SHOW POOLS")))):
                 log.warning("PgBouncer may refuse clients: no server login within %.0f s", FIRST_LOGINS_S)
         finally:

@@ -74,6 +74,7 @@ class Pooler(Pgbouncer):
             dbname="pgbouncer",
             user="monitor",
             password="secret",
+            sslmode="disable",
         )
         pgbouncer_process.wait(session, deadline + 5)
         return session
