@@ -6,7 +6,7 @@ reads that view and queries every instance. A primary is deposed once another in
 The log and the metric kube_flask_pool_actions_total refer to the rules by number:
 
  1. pgpool uses a deposed primary, for writes or for reads: detach it.
- 2. The primary is down in pgpool: attach it. Restart pgpool if that does not help.
+ 2. The primary is down in pgpool: attach it. Restart pgpool if that does not help, or would wait for its search.
  3. pgpool has no primary, although the primary is attached: attach or detach a standby, which starts pgpool's search
     for the primary. Restart pgpool if that does not help.
  4. A standby that streams from the primary is down in pgpool: attach it.
@@ -29,6 +29,7 @@ The rules follow from the behaviour of pgpool 4.6.1:
 - It searches for the primary only during a failover (detach) or failback (attach), once a second, until it finds one or
   search_primary_node_timeout expires (find_primary_node_repeatedly). It forks no child process meanwhile, so new
   connections queue up once the idle children are taken.
+  An attach waits for the end of the search, which ignores detached backends. With none attached, there is no search.
 - After the timeout it continues without a primary: reads reach the standbys, and other logins wait (session_gate.py).
   It searches again only at the next attach or detach (determine_new_primary_node).
 - Detaching its primary, or attaching any backend while it has no primary, terminates all sessions. Detaching a standby
@@ -58,10 +59,7 @@ __all__ = ["Action", "History", "Symptom", "decide", "pause_s", "remember", "sym
 View = tuple[Backend, ...]
 
 PRIMARY_DOWN_S = 3.0
-"""Rule 2: restart pgpool if the primary is still marked down after this long.
-
-The attach may be queued behind pgpool's own search for a primary, which a restart ends within 2 s.
-"""
+"""Rule 2: restart pgpool if the primary is still marked down this long after the first attach."""
 SEARCH_STEP_S = 1.5
 """Rule 3: time for pgpool's running search to find the new primary. It retries within 1 s, and takes under 0.5 s."""
 NO_PRIMARY_S = 4.0
@@ -273,8 +271,9 @@ def _primary(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
         return
     if not wanted.attached:
         why = f"{name} is the primary, but is {wanted.status} in pgpool"
-        # If pgpool has another primary, an attach would leave the sessions on that one open, so restart at once.
-        after_s = PRIMARY_DOWN_S if believed is None else 0.0
+        # An attach would leave the sessions on another primary open, or wait until pgpool's search times out.
+        is_searching = facts.searching and any(backend.attached for backend in view)
+        after_s = 0.0 if believed or is_searching else PRIMARY_DOWN_S
         # This back-off does not grow: no client can write meanwhile, and a new pgpool starts with the primary attached.
         yield Symptom(f"{name} down for long", after_s, Action("restart", why, rule=2), RESTART_PAUSE_S)
         yield Symptom(f"{name} down", 0, _on("attach", wanted, why, 2))
