@@ -1,10 +1,8 @@
 """The manual's docker compose setup: the app works, data outlives the containers, and the password is not logged."""
 
 import json
-import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,6 +14,7 @@ from cluster.offline import wheels
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.support.documented import COMPOSE, LOCAL, CommandRunner, blocks
+from ha.tests.local_postgres import free_port
 
 pytestmark = pytest.mark.only_on("kind")
 PROJECT = "kube-flask-e2e"
@@ -56,8 +55,7 @@ def stack(settings: Settings, tmp_path: Path) -> Iterator[Stack]:
     shell = Shell(tmp_path / "compose.log")
     command = tools.compose(shell)
     wheels.ensure(shell, settings)
-    with closing(socket.create_server(("127.0.0.1", 0))) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     environment = {"COMPOSE_PROJECT_NAME": PROJECT, "KUBE_FLASK_PORT": str(port)}
     if shell.try_output(["docker", "buildx", "version"]) is None:
         environment["DOCKER_BUILDKIT"] = "0"

@@ -1,10 +1,8 @@
 """The commands in docs/how-to/install.md work, and each of them is run by a test."""
 
-import socket
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,6 +12,7 @@ from cluster.settings import Settings, for_preset
 from cluster.tests.collecting import collected
 from e2e.support.documented import COMPOSE, DOWN, LOCAL, OWN, PYTHON, ROOT, UP, CommandRunner, blocks
 from e2e.support.single_node import typist
+from ha.tests.local_postgres import free_port
 
 STARTED_S = 120
 PAGE = blocks(LOCAL.read_text())
@@ -56,17 +55,11 @@ def test_make_single_skips_the_tests_that_need_several_nodes() -> None:
 
 
 @pytest.fixture
-def free_port() -> int:
-    with closing(socket.create_server(("127.0.0.1", 0))) as free:
-        port: int = free.getsockname()[1]
-    return port
-
-
-@pytest.fixture
-def outputs(tmp_path: Path, free_port: int) -> Iterator[list[str]]:
+def outputs(tmp_path: Path) -> Iterator[list[str]]:
     """Start the Flask server as documented, and yield the output of the section's other commands."""
+    port = free_port()
     # Use a temporary database, so that a developer's own todos are not touched.
-    here = CommandRunner({"TODO_DSN": f"sqlite:///{tmp_path}/todo.sqlite3"}, {"5000": str(free_port)})
+    here = CommandRunner({"TODO_DSN": f"sqlite:///{tmp_path}/todo.sqlite3"}, {"5000": str(port)})
     serve, *others = PAGE[PYTHON]
     log = tmp_path / "log"
     with log.open("w") as out, subprocess.Popen(
@@ -77,7 +70,7 @@ def outputs(tmp_path: Path, free_port: int) -> Iterator[list[str]]:
             deadline = time.monotonic() + STARTED_S
             while True:
                 try:
-                    requests.get(f"http://127.0.0.1:{free_port}/healthz", timeout=1)
+                    requests.get(f"http://127.0.0.1:{port}/healthz", timeout=1)
                     break
                 except requests.RequestException:
                     assert server.poll() is None, log.read_text()

@@ -7,10 +7,9 @@ runs in each network namespace, and all of them share one folder.
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,6 +18,7 @@ import requests
 from cluster import tools
 from cluster.shell import Shell
 from e2e.support.waiting import eventually
+from ha.tests.local_postgres import free_port
 
 __all__ = ["PASSWORD", "USER", "Registry", "running"]
 
@@ -54,8 +54,7 @@ def running(folder: Path, nodes: Sequence[str]) -> Iterator[Registry]:
     """Run the registry. On exit, remove its image names from Docker and the nodes, which may share the layers."""
     folder.mkdir(parents=True, exist_ok=True)
     tools.require(Shell(folder / "install.log"), SERVER)
-    with closing(socket.create_server(("127.0.0.1", 0))) as free:
-        registry = Registry(f"127.0.0.1:{free.getsockname()[1]}")
+    registry = Registry(f"127.0.0.1:{free_port()}")
     (folder / "htpasswd").write_text(f"{USER}:{HASH}\n")
     config = {
         "version": "0.1",

@@ -23,7 +23,7 @@ from ha.pgpool import pgbouncer_process
 from ha.pgpool.pgbouncer_process import Pgbouncer
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.tests.busy_clients import busy_clients
-from ha.tests.local_postgres import local_postgres, rows
+from ha.tests.local_postgres import free_port, local_postgres, rows
 
 BINARY = shutil.which("pgbouncer")
 pytestmark = [pytest.mark.full, pytest.mark.skipif(not BINARY, reason="PgBouncer 1.24 is not on PATH")]
@@ -102,8 +102,7 @@ def pooler_for(server, monkeypatch):
     monkeypatch.setattr(pgbouncer_process, "fill", lambda *a, **k: fill(*a, **k) + "admin_users = monitor\n")
     monkeypatch.setattr(pgbouncer_process, "PGBOUNCER", BINARY)
     monkeypatch.setattr(pgbouncer_process.resource, "prlimit", lambda *_: None)
-    with socket.create_server((HERE, 0)) as listener:
-        port = listener.getsockname()[1]
+    port = free_port()
     settings = replace(
         SETTINGS,
         port=server.port,

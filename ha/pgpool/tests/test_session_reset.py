@@ -21,7 +21,7 @@ def test_session_state_leaks_only_if_the_reset_is_turned_off(server, monkeypatch
     monkeypatch.setattr(real, "SETTINGS", parse(**ha_json))
     with real.pooler_for(server, monkeypatch) as pooler:
         with closing(pooler.log_in("shop", "tenant0")) as first:
-            [(pid, _)] = real.sql(first, LEAVE)
+            [(pid, _)] = real.rows(first, LEAVE)
         assert real.pgbouncer_process._within(
             10, lambda: not any(one["sv_tested"] for one in pooler.execute("SHOW POOLS"))
         )
