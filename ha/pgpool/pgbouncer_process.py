@@ -337,10 +337,10 @@ class Pgbouncer(Child):
         self._may_refuse = False
 
     def _log_in_first(self) -> None:
-        """Resume, but read from no client until the waiting clients have a server connection.
+        """Resume, but read from no open session until the waiting clients have a server connection.
 
         A paused PgBouncer closes every server login. A suspended one logs in for the waiting clients, and leaves the
-        other clients' input in their sockets.
+        other sessions' input in their sockets. It still reads, and may refuse, a client whose login has begun.
         """
         try:
             self._enter("suspended", after_other_sockets("RESUME", "SUSPEND"))

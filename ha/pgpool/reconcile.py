@@ -29,11 +29,12 @@ The rules follow from the behaviour of pgpool 4.6.1:
 - It searches for the primary only during a failover (detach) or failback (attach), once a second, until it finds one or
   search_primary_node_timeout expires (find_primary_node_repeatedly). It forks no child process meanwhile, so new
   connections queue up once the idle children are taken.
-  An attach waits for the end of the search, which ignores detached backends. With none attached, there is no search.
+  An attach waits for the end of the search, which ignores detached backends.
 - After the timeout it continues without a primary: reads reach the standbys, and other logins wait (session_gate.py).
   It searches again only at the next attach or detach (determine_new_primary_node).
-- Detaching its primary, or attaching any backend while it has no primary, terminates all sessions. Detaching a standby
-  terminates the sessions that read from it. Attaching a standby terminates none (kill_failover_children).
+- Detaching its primary, or attaching any backend while it has no primary, terminates the sessions on the primary.
+  Detaching a standby terminates the sessions that read from it. Attaching a standby terminates none
+  (kill_failover_children). The fork spares waiting logins (is_spared), which a restart does not.
 - Its backend sockets have neither keepalives nor TCP_USER_TIMEOUT, and a pod may not change the kernel's defaults. A
   session on a backend that died silently therefore hangs for 15 minutes, unless its child process is killed (a child
   exits in its SIGQUIT handler wherever it hangs). So a primary that has a successor is detached at once, dead or alive.
@@ -272,8 +273,7 @@ def _primary(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
     if not wanted.attached:
         why = f"{name} is the primary, but is {wanted.status} in pgpool"
         # An attach would leave the sessions on another primary open, or wait until pgpool's search times out.
-        is_searching = facts.searching and any(backend.attached for backend in view)
-        after_s = 0.0 if believed or is_searching else PRIMARY_DOWN_S
+        after_s = 0.0 if believed or facts.search_left_s > PRIMARY_DOWN_S else PRIMARY_DOWN_S
         # This back-off does not grow: no client can write meanwhile, and a new pgpool starts with the primary attached.
         yield Symptom(f"{name} down for long", after_s, Action("restart", why, rule=2), RESTART_PAUSE_S)
         yield Symptom(f"{name} down", 0, _on("attach", wanted, why, 2))

@@ -287,26 +287,35 @@ class Servers:
 class ViewHistory:
     """What the agent remembers from pgpool's earlier views.
 
-    leaderless_since: when pgpool was first seen without a primary.
+    search_began: when pgpool's latest search for a primary was first seen; None while it has a primary.
     addresses: each attached backend's address at the time it was attached.
     believed: the backend that pgpool takes for the primary.
+    searched: the backends of that search. pgpool begins another search at each attach or detach.
     """
 
-    leaderless_since: float | None = None
+    search_began: float | None = None
     addresses: Mapping[str, str] = field(default_factory=dict)
     believed: str = ""
+    searched: tuple[str, ...] = ()
+
+    def search_left_s(self, timeout_s: float, now: float) -> float:
+        """Return the seconds until pgpool gives up its search, or 0. Without an attached backend it does not search."""
+        if self.search_began is None or not self.searched:
+            return 0.0
+        return max(0.0, self.search_began + timeout_s - now)
 
 
 def record_view(memory: ViewHistory, view: View, now_at: Mapping[str, str], now: float) -> ViewHistory:
     """Return `memory` updated with this view, if there is one. now_at: the instances' current addresses, if known."""
     if view is None:
         return memory
-    used, believed = [b.name for b in view if b.attached], view_primary(view)
+    used, believed = tuple(b.name for b in view if b.attached), view_primary(view)
     known = {name: memory.addresses.get(name) or now_at.get(name, "") for name in used}
     addresses = {name: address for name, address in known.items() if address}
     if believed:
         return ViewHistory(None, addresses, believed.name)
-    return ViewHistory(now if memory.leaderless_since is None else memory.leaderless_since, addresses)
+    is_new = memory.search_began is None or used != memory.searched
+    return ViewHistory(now if is_new else memory.search_began, addresses, searched=used)
 
 
 class Observer:
@@ -317,7 +326,7 @@ class Observer:
     ) -> None:
         self._settings = settings
         self._slots = settings.pgpool.num_init_children
-        self._search_s = settings.pgpool.search_primary_timeout_s + SEARCH_EXTRA_S
+        self._search_s = settings.pgpool.search_primary_timeout_s
         self.pcp = Pcp(settings)
         self.probe = Probe(settings)
         self._names = Names(
@@ -392,7 +401,7 @@ class Observer:
         )
         self._memory = record_view(self._memory, view, now_at, now)
         left_behind = self._find_left_behind(now_at, children)
-        since, addresses = self._memory.leaderless_since, self._memory.addresses
+        since, addresses = self._memory.search_began, self._memory.addresses
         silent_s, stuck = self.probe.silent_s, tuple[int, ...]()
         if now - self._checked_at >= every_s or self._stuck.has_suspects:
             self._checked_at = now
@@ -403,7 +412,8 @@ class Observer:
             view,
             nodes,
             silent_s,
-            searching=since is None or now - since < self._search_s,
+            searching=since is None or now - since < self._search_s + SEARCH_EXTRA_S,
+            search_left_s=self._memory.search_left_s(self._search_s, now),
             doubt=self._names.dns_is_failing,
             avoided=avoided,
             moved=tuple(n for n, old in addresses.items() if now_at[n] and now_at[n] != old),

@@ -109,6 +109,7 @@ class PoolFacts:
     full: pgpool is silent only because every child process has a client.
     believed: pgpool's primary in the last view that could be read.
     members: the number of voting instances with which pgpool was started.
+    search_left_s: for how long pgpool's search for a primary will go on unless it finds one; 0 without a search.
     """
 
     view: tuple[Backend, ...] | None
@@ -123,6 +124,7 @@ class PoolFacts:
     full: bool = False
     believed: str = ""
     members: int = 0
+    search_left_s: float = 0.0
 
     @property
     def truth(self) -> Node | None:

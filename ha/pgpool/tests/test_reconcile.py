@@ -76,9 +76,9 @@ TABLE = [
     ("6: deposed but not pgpool's primary, no successor", "s p s", "P2@3 ? S2@4", 99, "nothing"),
     ("6: a primary without an epoch may not be deposed", "p s s", "P2 ? S2@4", 99, "nothing"),
     ("6: a deposed primary is already detached", "d p s", "P1 P2 S2", 99, "nothing"),
-    ("2: the primary is down in pgpool, which searches", "d s d", "P1 S1 S1", 0, "restart"),
-    ("2: all were down", "d d d", "P1 S1 S1", 2.9, "attach postgres-0"),
-    ("2: attaching the primary did not help", "d d d", "P1 S1 S1", 3, "restart"),
+    ("2: the primary is down in pgpool", "d s s", "P1 S1 S1", 0, "attach postgres-0"),
+    ("2: attaching the primary did not help", "d s s", "P1 S1 S1", 3, "restart"),
+    ("2: all were down", "d d d", "P1 S1 S1", 0, "attach postgres-0"),
     ("2: the new primary was down before", "p d s", "S2 P2 S2", 0, "restart"),
     ("6: no primary, pgpool searches", "s s s", "P1 S1 S1", 1.4, "nothing"),
     ("3: it finds no primary", "s s s", "P1 S1 S1", 1.5, "detach postgres-1"),
@@ -135,8 +135,9 @@ def test_a_search_that_has_timed_out_is_restarted_at_once() -> None:
     assert after(0, facts) == replace(after(1.5, replace(facts, searching=True)), why=after(0, facts).why)
 
 
-def test_the_primary_is_attached_without_a_restart_once_the_search_has_timed_out() -> None:
-    assert after(2.9, PoolFacts(view("d s s"), nodes("P1 S1 S1"), searching=False)).do == "attach"
+@pytest.mark.parametrize(("left_s", "done"), [(3, "attach"), (3.1, "restart")])
+def test_no_attach_waits_long_for_a_search(left_s: float, done: str) -> None:
+    assert after(0, PoolFacts(view("d s d"), nodes("P1 S1 S1"), search_left_s=left_s)).do == done
 
 
 def test_no_standby_is_detached_for_a_search_that_a_promotion_has_just_ended() -> None:

@@ -29,6 +29,7 @@ from ha.postgres.sessions.sql import QueryFailed, SqlSession
 
 AT = {"postgres-0": "10.0.0.1", "postgres-1": "10.0.0.2"}
 SEEN = ViewHistory(None, dict(AT), "postgres-0")
+SEARCH = ViewHistory(90, AT, searched=tuple(AT))
 RAW = {"cluster": "c", "members": [f"postgres-{i}.x" for i in range(3)], "pools": "p", "sync_standbys": 1}
 SETTINGS = Settings.parse(RAW | {"port": 5432, "agent_port": 1, **GROUPS}, Secrets(), "")
 
@@ -47,10 +48,10 @@ SETTINGS = Settings.parse(RAW | {"port": 5432, "agent_port": 1, **GROUPS}, Secre
             "p d",
             replace(SEEN, addresses={"postgres-0": "10.0.0.1"}),
         ),
-        (SEEN, "s s", ViewHistory(100, AT)),
-        (ViewHistory(90, AT), "s s", ViewHistory(90, AT)),
-        (ViewHistory(90, AT), "p s", SEEN),
-        (ViewHistory(90, AT), "-", ViewHistory(90, AT)),
+        (SEEN, "s s", replace(SEARCH, search_began=100)),
+        (SEARCH, "s s", SEARCH),
+        (SEARCH, "p s", SEEN),
+        (SEARCH, "-", SEARCH),
         (SEEN, "-", SEEN),
     ],
 )
@@ -58,6 +59,11 @@ def test_view_history_keeps_addresses_at_attach_time_and_the_start_of_a_search(
     before: ViewHistory, seen: str, expected: ViewHistory
 ) -> None:
     assert record_view(before, view(seen), AT, 100) == expected
+
+
+@pytest.mark.parametrize(("seen", "left_s"), [("s s", 20), ("d s", 30), ("d d", 0), ("p s", 0)])
+def test_each_detach_begins_a_search_while_a_backend_is_attached(seen: str, left_s: float) -> None:
+    assert record_view(SEARCH, view(seen), AT, 100).search_left_s(30, 100) == left_s
 
 
 def row(**change: Any) -> tuple[Any, ...]:
