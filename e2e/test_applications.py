@@ -196,12 +196,9 @@ def test_the_applications_work_again_soon_after_a_node_has_died(
             else min({*nodes.values()} - {nodes[primary], applications.node})
         )
         place_name_server(target.control, node, is_wanted=False)
-        fault, began = target.fault("node-killed", node), time.time()
-        try:
-            fault.inject()
+        began = time.time()
+        with injected(target, "node-killed", node):
             outcomes = applications.since(began)
-        finally:
-            fault.heal()
         report(measured, f"run_{run:02}", outcomes)
         primary = applications.settle()
         slow += [

@@ -127,9 +127,7 @@ def test_logins_wait_while_there_is_no_primary(target: KindTarget, measured: Mea
     with Writers(target) as writers:
         with ExitStack() as voters_hang:
             for instance in set(target.facts().members) - {old.name}:
-                fault = target.fault("agent-paused", instance)
-                voters_hang.callback(fault.heal)
-                fault.inject()
+                voters_hang.enter_context(injected(target, "agent-paused", instance))
             target.fault("pod-lost", old.name).inject()
             time.sleep(NOTICED_S)
             writers.start("login", [once] * LOGINS, pools.CALM_S)

@@ -185,9 +185,7 @@ def test_transactions_wait_while_there_is_no_primary(
     old = primary(target)
     with ExitStack() as voters_hang:
         for instance in set(target.facts().members) - {old.name}:
-            fault = target.fault("agent-paused", instance)
-            voters_hang.callback(fault.heal)
-            fault.inject()
+            voters_hang.enter_context(injected(target, "agent-paused", instance))
         at = target.fault("pod-lost", old.name).inject()
         noticed = time.monotonic() + NOTICED_S
         time.sleep(NO_PRIMARY_S)
