@@ -12,13 +12,13 @@ import pytest
 
 from ha.base.settings import Pooled
 from ha.pgpool import pgbouncer_process
-from ha.pgpool.pgbouncer_pipeline import after_other_sockets
 from ha.pgpool.pgbouncer_process import Pgbouncer
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.postgres.sessions.sql import QueryFailed
 
 PAUSE = b"Q\0\0\0\x0aPAUSE\0"
-RESUME_SUSPEND = after_other_sockets("RESUME", "SUSPEND")
+FULL_BUFFER = b"Q\0\0\x0f\xffSHOW STATE".ljust(4095) + b"\0"
+RESUME_SUSPEND = 5 * FULL_BUFFER + b"Q\0\0\0\x0bRESUME\0Q\0\0\0\x0cSUSPEND\0"
 EMPTY = dict.fromkeys(("cl_waiting", "sv_login", "sv_active", "sv_idle", "sv_used", "sv_tested"), 0)
 LOGGING_IN = EMPTY | {"cl_waiting": 3, "sv_login": 1}
 SERVED = LOGGING_IN | {"sv_active": 1}
