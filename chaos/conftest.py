@@ -1,5 +1,6 @@
 """Fixtures that start a local PostgreSQL server. Tests that need it are skipped if PostgreSQL is not installed."""
 
+import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -104,6 +105,13 @@ def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("chaos.targets.gke.clients.SYNC_S", 0.5)
     # Other tests may keep the machine busy. A late load generator must not invalidate these runs.
     monkeypatch.setattr("chaos.checkers.gaps.LATE_S", 10.0)
+
+
+@pytest.fixture
+def silent() -> Iterator[int]:
+    """Return a loopback port that accepts connections and never responds."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield listener.getsockname()[1]
 
 
 @pytest.fixture

@@ -89,8 +89,9 @@ def test_an_interrupted_run_heals_its_node(platform, cluster, fault, tmp_path, m
     assert not is_broken()
 
 
-def test_a_timeout_does_not_slow_the_writer_down(postgres):
-    writer = SteadyWriter(WORKLOAD, 10, [postgres.endpoint], postgres.login, timeout_s=0)
+def test_a_timeout_does_not_slow_the_writer_down(postgres, silent):
+    hangs = replace(postgres.endpoint, port=silent)
+    writer = SteadyWriter(WORKLOAD, 10, [hangs], postgres.login, timeout_s=0)
     attempt = asyncio.run(writer._attempt("value", Session("")))
     assert attempt.error == "timed out" != DEADLINE
 

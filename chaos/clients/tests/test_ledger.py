@@ -1,5 +1,4 @@
 import asyncio
-import socket
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -119,14 +118,13 @@ def test_of_several_endpoints_the_writable_one_is_found(postgres: Postgres) -> N
     assert {attempt(several, number, "several").outcome for number in range(5)} == {"ok"}
 
 
-def test_a_reader_gets_past_a_silent_endpoint(postgres: Postgres) -> None:
+def test_a_reader_gets_past_a_silent_endpoint(postgres: Postgres, silent: int) -> None:
     attempt(writer := fresh(postgres), run="silent")
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        ends = [Endpoint(*silent.getsockname()), postgres.endpoint]
-        reader = LedgerReads("reads", 1, ends, postgres.login, writer, timeout_s=0.1)
-        assert attempt(reader).outcome == "fail"
-        reader.timeout_s = 5
-        assert attempt(reader).outcome == "ok"
+    ends = [Endpoint("127.0.0.1", silent), postgres.endpoint]
+    reader = LedgerReads("reads", 1, ends, postgres.login, writer, timeout_s=0.1)
+    assert attempt(reader).outcome == "fail"
+    reader.timeout_s = 5
+    assert attempt(reader).outcome == "ok"
 
 
 def test_close_leaves_no_connection_open(postgres: Postgres) -> None:

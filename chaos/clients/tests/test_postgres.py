@@ -21,23 +21,22 @@ def test_the_server_that_accepted_the_connection_is_tried_first(postgres: Postgr
     assert servers._order == (postgres.endpoint, *dead)
 
 
-def test_a_server_that_timed_out_is_tried_last(postgres: Postgres) -> None:
+def test_a_server_that_timed_out_is_tried_last(postgres: Postgres, silent: int) -> None:
     refuses = Endpoint("127.0.0.1", free_port())
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        hangs = Endpoint("127.0.0.1", silent.getsockname()[1])
-        servers = Servers([refuses, hangs, postgres.endpoint], postgres.as_user("todo"))
+    hangs = Endpoint("127.0.0.1", silent)
+    servers = Servers([refuses, hangs, postgres.endpoint], postgres.as_user("todo"))
 
-        async def try_once() -> bool:
-            try:
-                (await servers.connect(time.monotonic() + 0.5)).close()
-            except TimeoutError:
-                return False
-            return True
+    async def try_once() -> bool:
+        try:
+            (await servers.connect(time.monotonic() + 0.5)).close()
+        except TimeoutError:
+            return False
+        return True
 
-        assert drive(try_once()) is False
-        assert servers._order == (refuses, postgres.endpoint, hangs)
-        assert drive(try_once()) is True
-        assert servers._order == (postgres.endpoint, refuses, hangs)
+    assert drive(try_once()) is False
+    assert servers._order == (refuses, postgres.endpoint, hangs)
+    assert drive(try_once()) is True
+    assert servers._order == (postgres.endpoint, refuses, hangs)
 
 
 def reject_login(listener: socket.socket) -> None:

@@ -114,12 +114,6 @@ ROWS = [
 ]
 
 
-@pytest.fixture
-def silent() -> Iterator[int]:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        yield listener.getsockname()[1]
-
-
 def line(port: int) -> Line:
     return Line(Endpoint("127.0.0.1", port), Login("monitor", "", "postgres", "test"), within_s=0.2)
 
