@@ -16,7 +16,7 @@ from chaos.bench.platforms import PATRONI_PORTS, SERVICE_PORT, WORKLOAD, KubeFla
 from chaos.bench.size import fill
 from chaos.bench.sql import run_alone
 from chaos.bench.writer import SteadyWriter
-from chaos.clients.postgres import Session
+from chaos.clients.postgres import Endpoint, Login, Session
 from chaos.faults.tests.fakes import FakeCluster, pod
 from chaos.observers.recorder import DEADLINE
 from chaos.progress import SILENT
@@ -89,9 +89,9 @@ def test_an_interrupted_run_heals_its_node(platform, cluster, fault, tmp_path, m
     assert not is_broken()
 
 
-def test_a_timeout_does_not_slow_the_writer_down(postgres, silent):
-    hangs = replace(postgres.endpoint, port=silent)
-    writer = SteadyWriter(WORKLOAD, 10, [hangs], postgres.login, timeout_s=0)
+def test_a_timeout_does_not_slow_the_writer_down(silent):
+    login = Login("todo", "", "postgres", "test")
+    writer = SteadyWriter(WORKLOAD, 10, [Endpoint("127.0.0.1", silent)], login, timeout_s=0)
     attempt = asyncio.run(writer._attempt("value", Session("")))
     assert attempt.error == "timed out" != DEADLINE
 

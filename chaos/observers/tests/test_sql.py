@@ -2,7 +2,7 @@ import socket
 import threading
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -71,13 +71,10 @@ def test_one_connection_serves_all_samples(postgres: Postgres, tmp_path: Path) -
     assert int(str(after)) - int(str(before)) < len(samples) / 2
 
 
-def test_an_unresponsive_instance_is_reported_and_delays_no_other(postgres: Postgres, tmp_path: Path) -> None:
-    with closing(socket.socket()) as silent:
-        silent.bind(("127.0.0.1", 0))
-        silent.listen()
-        members = {"here": postgres.endpoint, "silent": Endpoint("127.0.0.1", silent.getsockname()[1])}
-        with observing(node_samples(members, postgres.login, every_s=0.02), tmp_path / "h"):
-            eventually(lambda: len(seen(tmp_path / "h", "silent")) >= 2)
+def test_an_unresponsive_instance_is_reported_and_delays_no_other(postgres, silent, tmp_path):
+    members = {"here": postgres.endpoint, "silent": Endpoint("127.0.0.1", silent)}
+    with observing(node_samples(members, postgres.login, every_s=0.02), tmp_path / "h"):
+        eventually(lambda: len(seen(tmp_path / "h", "silent")) >= 2)
     first, second = seen(tmp_path / "h", "silent")[:2]
     assert (first.role, first.error) == ("silent", "no answer in 1 s")
     assert second.at - first.at >= 1  # the next query starts only after the timeout
