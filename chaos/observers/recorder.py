@@ -154,11 +154,17 @@ def write(line: Line, value: str) -> dict[str, Any]:
     return {"outcome": "ok", "server": server}
 
 
-def watch(line: Line, member: str, schedule: list[float]) -> None:
-    """Print a sample at each of the scheduled times."""
+def watch(line: Line, member: str, schedule: list[float], stop: threading.Event) -> None:
+    """Print a sample at each of the scheduled times. Once `stop` is set, print one more and exit.
+
+    The runner stops the recorder as soon as it has unpaused the node. The checkers find that pause as a gap between two
+    samples, so they need a sample that began after it.
+    """
     for due in schedule:
-        time.sleep(max(0.0, due - time.monotonic()))
+        is_last = stop.wait(max(0.0, due - time.monotonic()))
         emit(sample(line, member))
+        if is_last:
+            os._exit(0)
 
 
 def try_to_write(line: Line, name: str, run_name: str, schedule: list[float]) -> None:
@@ -192,11 +198,11 @@ def emit(event: dict[str, Any]) -> None:
         os._exit(0)
 
 
-def exit_on_stdin_close() -> None:
-    """Exit when the runner closes stdin or dies."""
+def stop_on_stdin_close(stop: threading.Event) -> None:
+    """Set `stop` when the runner closes stdin or dies."""
     while os.read(0, 4096):
         pass
-    os._exit(0)
+    stop.set()
 
 
 def main() -> None:
@@ -220,11 +226,12 @@ def main() -> None:
     writer = {"user": args.user, "dbname": args.database}
     writer["password"] = stdin_password or password_of(args.user, args.secrets)
     emit({"kind": "clock", "monotonic": time.monotonic(), "boot": BOOT.read_text()})
-    threading.Thread(target=exit_on_stdin_close, daemon=True).start()
+    stop = threading.Event()
+    threading.Thread(target=stop_on_stdin_close, args=(stop,), daemon=True).start()
     began = time.monotonic()
     schedule = [began + number * args.every for number in range(math.ceil(args.seconds / args.every))]
     sampler = Line(server | monitor)
-    jobs = [threading.Thread(target=watch, args=(sampler, args.member, schedule), daemon=True)]
+    jobs = [threading.Thread(target=watch, args=(sampler, args.member, schedule, stop), daemon=True)]
     # Use enough writers that each has time for a blocked attempt and a reconnect before its next turn.
     writers = math.ceil(2 * TIMEOUT_S / args.every)
     for first in range(writers):

@@ -25,13 +25,14 @@ class Here:
     port: int
     folder: Path
     seconds: float = 60
+    every: float = 0.1
 
     def __call__(self, argv: Sequence[str]) -> list[str]:
         local = [
             f"--port={self.port}",
             f"--secrets={self.folder}",
             f"--seconds={self.seconds}",
-            "--every=0.1",
+            f"--every={self.every}",
         ]
         return [sys.executable, *argv[1:], *local]
 
@@ -69,6 +70,11 @@ def test_a_recorder_samples_and_writes(here: Here) -> None:
     assert len({one.value for one in writes}) == len(writes)
 
 
+def test_a_stopped_recorder_takes_a_last_sample(here: Here) -> None:
+    events = recorded(Here(here.port, here.folder, every=20), lambda events: Sample in map(type, events))
+    assert [event.role for event in events if isinstance(event, Sample)] == ["primary", "primary"]
+
+
 def test_the_recorder_writes_with_a_given_login(postgres: Postgres, here: Here) -> None:
     other = client.Login("monitor", "unused", "todo", "")
     postgres.query("ALTER ROLE monitor SET synchronous_commit = local")
@@ -76,7 +82,7 @@ def test_the_recorder_writes_with_a_given_login(postgres: Postgres, here: Here) 
     assert {event.outcome for event in events[:9] if isinstance(event, Operation)} == {"ok"}
     command = on_node.command("postgres-1", "run", other)
     assert command[-3:] == ["--user=monitor", "--database=todo", "--password-follows"]
-    assert "unused" not in " ".join(command)
+    assert "unused" not in " ".join(in_container("node", "container", command))
 
 
 def test_blocked_writes_do_not_delay_later_writes(postgres: Postgres, here: Here) -> None:
@@ -178,11 +184,6 @@ def test_invalid_recorder_output_is_an_error(line: str) -> None:
 def test_output_without_a_clock_line_is_an_error() -> None:
     with pytest.raises(ValueError, match="clock"):
         list(collect([LINE], boot="b1"))
-
-
-def test_the_container_command_has_no_password() -> None:
-    command = in_container("node", "container", ["python3"])
-    assert not any("password" in part for part in command)
 
 
 def test_the_recorder_does_not_import_chaos() -> None:
