@@ -366,6 +366,12 @@ class Measured:
         return max((run.figures.get(condition, 0.0) for run in self.valid or self.runs), default=0.0)
 
     @property
+    def pace(self) -> float:
+        """The valid runs' median CPU time of a fixed loop, which shows the machine's speed; 0 if none has it."""
+        recorded = [run.figures["pace"] for run in self.valid if "pace" in run.figures]
+        return quantile(recorded, 0.5) if recorded else 0.0
+
+    @property
     def days(self) -> str:
         """The date or date range of the runs."""
         first, last = self.runs[0].began[:10], self.runs[-1].began[:10]

@@ -28,6 +28,8 @@ def test_row_shows_passed_runs_and_downtime() -> None:
         "",
         "`kube-flask chaos run pod-lost --repeats 20`",
     ]
+    timed = (result(number=n, figures={"pace": pace}) for n, pace in enumerate([0.09, 0.03, 0.04]))
+    assert row(*timed)[1] == "0.1.0 (older), fast, 0%, 40 ms"
 
 
 def test_row_highlights_failed_runs() -> None:
