@@ -14,7 +14,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -46,23 +46,23 @@ pytestmark = pytest.mark.full
 
 
 @pytest.fixture(scope="module")
-def kind() -> Settings:
+def kind() -> Iterator[Settings]:
     settings = Settings(root=ROOT, cache=cache_dir(os.environ))
     if not settings.kubeconfig.exists():
         pytest.skip("there is no kind cluster; `make up` creates one")
-    named = (
-        "--namespace=kube-flask",
-        "get",
-        "deployment/pgpool",
-        "--output=jsonpath={.spec.template.spec.containers[0].image}",
-    )
+    image_path = "{.spec.template.spec.containers[0].image}"
+    named = "--namespace=kube-flask", "get", "deployment/pgpool", f"--output=jsonpath={image_path}"
     image = subprocess.run([*settings.kubectl, *named], capture_output=True, text=True, check=True).stdout
     # GKE would pull the image. `make up` does not load it into the control plane node, which runs no platform pod.
     with subprocess.Popen(["docker", "save", image], stdout=subprocess.PIPE) as save:
         enter = ["docker", "exec", "--interactive", settings.nodes[0]]
         into = [*enter, "ctr", "--namespace=k8s.io", "images", "import", "-"]
         subprocess.run(into, stdin=save.stdout, stdout=subprocess.DEVNULL, check=True)
-    return settings
+    # On GKE the clients' node has its own cores. Here it shares them with the servers, and a kernel with real-time
+    # group scheduling refuses SCHED_RR in containers. Without more CPU weight, a failover makes the clients late.
+    subprocess.run(["docker", "update", f"--cpu-shares={64 * 1024}", settings.nodes[0]], check=True)
+    yield settings
+    subprocess.run(["docker", "update", "--cpu-shares=1024", settings.nodes[0]], check=True)
 
 
 @pytest.fixture
