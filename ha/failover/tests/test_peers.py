@@ -115,34 +115,22 @@ def test_only_evidence_of_failure_ends_the_trust_in_a_primary_at_once(
     assert (tested.assured, noticed) == (assured, ["noticed"])
 
 
-def test_time_in_which_this_agent_was_paused_does_not_count_against_the_primary(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+@pytest.mark.parametrize(
+    ("answer", "took_s", "state", "counted"),
+    [
+        (None, 1, PrimaryState.SILENT, {101.25: 1.25, 102.5: 2.5, 130.0: 2.5 + MAX_POLL_GAP_S}),
+        (NodeStatus("postgres-2", "stopped"), 0, PrimaryState.DOWN, {101.0: PERIOD_S}),
+    ],
+    ids=["this agent was paused", "the pause between heartbeats"],
+)
+def test_time_without_polls_does_not_count_against_the_primary(monkeypatch, answer, took_s, state, counted):
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
     tested = watcher([])
     tested.observe(PRIMARY, HEALTHY, now)
-    seen = []
-    for now in (101.25, 102.5, 130.0):
-        tested.observe(PRIMARY, None, now - 1)
-        seen.append(tested.observation)
-    assert seen == [
-        PrimaryObservation(PrimaryState.SILENT, 1.25),
-        PrimaryObservation(PrimaryState.SILENT, 2.5),
-        PrimaryObservation(PrimaryState.SILENT, 2.5 + MAX_POLL_GAP_S),
-    ]
-
-
-def test_the_pause_between_heartbeats_does_not_count_as_time_since_the_failure(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    now = 100.0
-    monkeypatch.setattr(time, "monotonic", lambda: now)
-    tested = watcher([])
-    tested.observe(PRIMARY, HEALTHY, now)
-    now = 101.0
-    tested.observe(PRIMARY, NodeStatus("postgres-2", "stopped"), now)
-    assert tested.observation == PrimaryObservation(PrimaryState.DOWN, PERIOD_S)
+    for now, seconds in counted.items():
+        tested.observe(PRIMARY, answer, now - took_s)
+        assert tested.observation == PrimaryObservation(state, seconds)
 
 
 def test_statuses_cached_before_a_restore_are_discarded(monkeypatch: pytest.MonkeyPatch) -> None:

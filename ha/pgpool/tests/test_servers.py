@@ -156,6 +156,15 @@ def test_the_round_after_a_promotion_reuses_pgpools_view(
     assert [facts.recalled for facts in seen] == [False, True, False, False]
 
 
+@pytest.mark.parametrize(("seen", "blocks"), [("d s s", True), ("p s s", False)])
+def test_a_round_reports_a_search_that_would_block_an_attach(monkeypatch, tmp_path, seen, blocks):
+    monkeypatch.setattr(Pcp, "view", lambda _: view(seen))
+    monkeypatch.setattr(Servers, "_query", lambda _, member: Node(member.name, error="refused"))
+    observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
+    left_s = SETTINGS.pgpool.search_primary_timeout_s if blocks else 0
+    assert observer.facts((), list, calm=False).search_left_s == pytest.approx(left_s)
+
+
 @pytest.mark.parametrize(("calm", "every"), [(True, "VIEW_S"), (False, "BUSY_S")], ids=["calm", "no primary"])
 def test_rounds_reuse_pgpools_view(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, calm, every) -> None:
     monkeypatch.setattr(servers, every, 60.0)
