@@ -246,6 +246,11 @@ def patroni_is_better(records: Sequence[Record]) -> list[str]:
         and statistics.median(times[0]) < statistics.median(times[1])
     ]
     better += [
+        f"slowest operation when the node returns ({case.title})"
+        for name, case in CASES.items()
+        if median(RECOVERY, name, PATRONI, RETURN_SLOWEST) < median(RECOVERY, name, OURS, RETURN_SLOWEST)
+    ]
+    better += [
         f"{what} ({label})"
         for figure, what in (("downtime", "write downtime"), ("redundancy", "time until healthy"))
         for fault, label in FAULTS.items()

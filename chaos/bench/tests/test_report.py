@@ -49,6 +49,8 @@ def test_the_page_says_where_patroni_is_better():
         [
             *runs("node-cut", OURS, [None]),
             *runs("node-cut", PATRONI, [20]),
+            record("node-cut", OURS, {"return.slowest": 2}, RECOVERY),
+            record("node-cut", PATRONI, {"return.slowest": 1}, RECOVERY),
             record(IDLE, OURS, ours, OVERHEAD),
             record(IDLE, PATRONI, {"cores.instances": 0.03, "memory_mb.instances": 100}, OVERHEAD),
             *(
@@ -58,7 +60,7 @@ def test_the_page_says_where_patroni_is_better():
         ]
     )
     better = "write downtime (primary's node cut off); idle CPU; read-only throughput through the Service."
-    assert f"**Patroni is better in:** {better}" in text
+    assert f"better in:** slowest operation when the node returns (primary's node cut off); {better}" in text
     assert "| read-only | 1,000 | 600 | 450 | 500 | 990 | 0.60 | 0.90 | 1 |" in text
 
 
