@@ -60,7 +60,8 @@ def test_the_page_says_where_patroni_is_better():
         ]
     )
     better = "write downtime (primary's node cut off); idle CPU; read-only throughput through the Service."
-    assert f"better in:** slowest operation when the node returns (primary's node cut off); {better}" in text
+    at_return = "slowest operation when the node returns (primary's node cut off)"
+    assert f"**Patroni is better in:** {at_return}; {better}" in text
     assert "| read-only | 1,000 | 600 | 450 | 500 | 990 | 0.60 | 0.90 | 1 |" in text
 
 

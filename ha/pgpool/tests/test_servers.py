@@ -139,13 +139,17 @@ def long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(servers, "ROUND_S", 60.0)
 
 
+@pytest.fixture
+def observer(tmp_path: Path) -> Observer:
+    return Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
+
+
 def test_the_round_after_a_promotion_reuses_pgpools_view(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    monkeypatch: pytest.MonkeyPatch, observer: Observer
 ) -> None:
     views = iter([view("p s s"), view("s p s"), view("s s p")])
     monkeypatch.setattr(Pcp, "view", lambda _: next(views))
     monkeypatch.setattr(Servers, "_query", lambda _, member: read_node(member.name, row(who=member.name)))
-    observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
     seen = [observer.facts((), list, calm=False)]
     observer.notify_promotion()
     seen += [observer.facts((), list, calm=False) for _ in range(2)]
@@ -157,21 +161,19 @@ def test_the_round_after_a_promotion_reuses_pgpools_view(
 
 
 @pytest.mark.parametrize(("seen", "blocks"), [("d s s", True), ("p s s", False)])
-def test_a_round_reports_a_search_that_would_block_an_attach(monkeypatch, tmp_path, seen, blocks):
+def test_a_round_reports_a_search_that_would_block_an_attach(monkeypatch, observer, seen, blocks):
     monkeypatch.setattr(Pcp, "view", lambda _: view(seen))
     monkeypatch.setattr(Servers, "_query", lambda _, member: Node(member.name, error="refused"))
-    observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
     left_s = SETTINGS.pgpool.search_primary_timeout_s if blocks else 0
     assert observer.facts((), list, calm=False).search_left_s == pytest.approx(left_s)
 
 
 @pytest.mark.parametrize(("calm", "every"), [(True, "VIEW_S"), (False, "BUSY_S")], ids=["calm", "no primary"])
-def test_rounds_reuse_pgpools_view(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, calm, every) -> None:
+def test_rounds_reuse_pgpools_view(monkeypatch, observer, calm, every):
     monkeypatch.setattr(servers, every, 60.0)
     views = iter([view("p s s"), view("p d s")])
     monkeypatch.setattr(Pcp, "view", lambda _: next(views))
     monkeypatch.setattr(Servers, "_query", lambda _, member: Node(member.name, error="refused"))
-    observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
     assert [observer.facts((), list, calm=calm).view for _ in range(3)] == [view("p s s")] * 3
     monkeypatch.setattr(servers, every, 0.0)
     assert observer.facts((), list, calm=calm).view == view("p d s")
@@ -282,10 +284,7 @@ def test_a_closed_session_wakes_the_loop_exactly_once(
     assert not Wakeup().wait(0, instances.descriptors)
 
 
-def test_only_the_sessions_on_the_primarys_former_address_are_terminated(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    observer = Observer(replace(SETTINGS, hosts_file=tmp_path / "hosts"), lambda: None)
+def test_only_the_sessions_on_the_primarys_former_address_are_terminated(monkeypatch, observer):
     observer._memory = ViewHistory(None, {"postgres-0": "10.0.0.1"}, "postgres-0")
     connected = {"10.0.0.1": {7}, "10.0.0.9": {8}}
     monkeypatch.setattr(servers, "connected_to", lambda address, *_: set(connected[address]))
