@@ -5,12 +5,13 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 
-from cluster.signals import signals_deferred, signals_ignored
+from cluster.signals import signals_deferred
 
+POLL_S = 0.05
 CLEAN_UP_S = 600.0
 """How long an interrupted command may take to undo its faults."""
 
@@ -23,24 +24,27 @@ def run_to_end(command: Sequence[str], folder: Path, timeout_s: float) -> int:
     # With setpriv, the kernel interrupts the command even if this process gets SIGKILL.
     prefix = ("setpriv", "--pdeathsig", "INT") if shutil.which("setpriv") else ()
     path = os.pathsep.join((os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)))
-    process = None
-    try:
-        with signals_deferred():
-            process = subprocess.Popen(
-                [*prefix, *command],
-                cwd=folder,
-                env={**os.environ, "PATH": path, "PYTHONUNBUFFERED": "1"},
-                stdin=subprocess.DEVNULL,
-                start_new_session=True,
-            )
-        with suppress(subprocess.TimeoutExpired):
-            process.wait(timeout_s)
-    finally:
-        if process and process.poll() is None:
-            with signals_ignored():
-                process.send_signal(signal.SIGINT)
-                try:
-                    process.wait(CLEAN_UP_S)
-                except subprocess.TimeoutExpired:
-                    os.killpg(process.pid, signal.SIGKILL)
-    return process.wait()
+    deadline, interrupted = time.monotonic() + timeout_s, False
+
+    def interrupt() -> None:
+        nonlocal interrupted
+        interrupted = True
+
+    # A KeyboardInterrupt inside Popen.wait or Popen.poll can leave Popen's lock held. Every later wait then blocks.
+    with signals_deferred(interrupt):
+        process = subprocess.Popen(
+            [*prefix, *command],
+            cwd=folder,
+            env={**os.environ, "PATH": path, "PYTHONUNBUFFERED": "1"},
+            stdin=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        while process.poll() is None and not interrupted and time.monotonic() < deadline:
+            time.sleep(POLL_S)
+        if process.returncode is None:
+            process.send_signal(signal.SIGINT)
+            try:
+                process.wait(CLEAN_UP_S)
+            except subprocess.TimeoutExpired:
+                os.killpg(process.pid, signal.SIGKILL)
+        return process.wait()
