@@ -5,13 +5,12 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from chaos.targets.target import wait_until
 from cluster.signals import signals_deferred
 
-POLL_S = 0.05
 CLEAN_UP_S = 600.0
 """How long an interrupted command may take to undo its faults."""
 
@@ -24,7 +23,7 @@ def run_to_end(command: Sequence[str], folder: Path, timeout_s: float) -> int:
     # With setpriv, the kernel interrupts the command even if this process gets SIGKILL.
     prefix = ("setpriv", "--pdeathsig", "INT") if shutil.which("setpriv") else ()
     path = os.pathsep.join((os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)))
-    deadline, interrupted = time.monotonic() + timeout_s, False
+    interrupted = False
 
     def interrupt() -> None:
         nonlocal interrupted
@@ -39,8 +38,7 @@ def run_to_end(command: Sequence[str], folder: Path, timeout_s: float) -> int:
             stdin=subprocess.DEVNULL,
             start_new_session=True,
         )
-        while process.poll() is None and not interrupted and time.monotonic() < deadline:
-            time.sleep(POLL_S)
+        wait_until(lambda: process.poll() is not None or interrupted, timeout_s, every_s=0.05)
         if process.returncode is None:
             process.send_signal(signal.SIGINT)
             try:
