@@ -23,6 +23,12 @@ def settings(tmp_path: Path) -> Settings:
 
 
 @pytest.fixture
+def mounted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr("ha.net.tls.MOUNTED", tmp_path / "mounted")
+    return tmp_path / "mounted"
+
+
+@pytest.fixture
 def world(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> World:
     """postgres-1 with stand-ins for everything that it talks to."""
     # Imported here, because this imports the whole agent.

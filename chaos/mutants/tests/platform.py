@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 from chaos.checkers.verdict import Finding, Verdict
 from chaos.events import Run
+from chaos.mutants.table import MUTANTS, Document, changed
 from cluster.manifests import documents
 
 ROOT = Path(__file__).parents[3]
-ORIGINAL: list[dict[str, Any]] = documents(ROOT / "dist")
+ORIGINAL: list[Document] = documents(ROOT / "dist")
+
+
+def of(mutant: str) -> list[Document]:
+    return changed(ORIGINAL, MUTANTS[mutant].made(ORIGINAL), mutant)
 
 
 def verdict(*red: str, version: str = "v1") -> Verdict:

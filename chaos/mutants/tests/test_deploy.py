@@ -7,15 +7,8 @@ import json
 import pytest
 
 from chaos.mutants.deploy import ON_DELETE_STRATEGY, Platform, RestoreError, damages_archive, status_problem
-from chaos.mutants.table import (
-    MARK,
-    MUTANTS,
-    Document,
-    changed,
-    find,
-    patched,
-)
-from chaos.mutants.tests.platform import ORIGINAL, ROOT
+from chaos.mutants.table import MARK, MUTANTS, changed, find, patched
+from chaos.mutants.tests.platform import ORIGINAL, ROOT, of
 from cluster.settings import Settings
 
 STATUS = {
@@ -79,10 +72,6 @@ def test_restore_reports_the_error_of_kubectl(tmp_path, monkeypatch):
     platform = platform_with("echo refused >&2; exit 1", tmp_path, monkeypatch)
     with pytest.raises(RestoreError, match="kubectl get failed: refused; then: kube-flask status"):
         platform.restore()
-
-
-def of(mutant: str) -> list[Document]:
-    return changed(ORIGINAL, MUTANTS[mutant].made(ORIGINAL), mutant)
 
 
 def test_postgres_pods_are_replaced_only_on_delete() -> None:

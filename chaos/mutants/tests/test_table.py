@@ -12,7 +12,6 @@ from chaos.faults.name_servers import DNS_FAULTS
 from chaos.mutants.table import (
     MARK,
     MUTANTS,
-    Document,
     Mutant,
     changed,
     experiment_of,
@@ -20,7 +19,7 @@ from chaos.mutants.table import (
     patched,
     rolled,
 )
-from chaos.mutants.tests.platform import ORIGINAL, ROOT
+from chaos.mutants.tests.platform import ORIGINAL, ROOT, of
 from chaos.targets.kind_growth import GROWTH
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import backup_settings
@@ -49,10 +48,6 @@ def test_three_mutants_run_in_ci() -> None:
 def test_unknown_checker_is_rejected() -> None:
     with pytest.raises(ValueError, match="async: loss is not a checker; available: lost, "):
         replace(MUTANTS["async"], red="loss")
-
-
-def of(mutant: str) -> list[Document]:
-    return changed(ORIGINAL, MUTANTS[mutant].made(ORIGINAL), mutant)
 
 
 @EVERY

@@ -19,12 +19,6 @@ SECOND = timedelta(seconds=1)
 
 
 @pytest.fixture
-def mounted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr(tls, "MOUNTED", tmp_path / "mounted")
-    return tmp_path / "mounted"
-
-
-@pytest.fixture
 def strict(settings: Settings) -> Settings:
     return replace(settings, tls=Tls("require"))
 

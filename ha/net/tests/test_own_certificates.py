@@ -17,12 +17,6 @@ DUE = NOW + SWITCH_AFTER
 SECOND = timedelta(seconds=1)
 
 
-@pytest.fixture
-def mounted(tmp_path, monkeypatch):
-    monkeypatch.setattr(tls, "MOUNTED", tmp_path / "mounted")
-    return tmp_path / "mounted"
-
-
 def self_signed(settings, start, key=None, subject="CN=db"):
     """Return a certificate without key identifiers, as cert-manager's SelfSigned issuer makes them."""
     key = key or ec.generate_private_key(ec.SECP256R1())

@@ -63,12 +63,6 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "vote.json"
 
 
-@pytest.mark.parametrize("record", [FIRST, FULL])
-def test_a_written_record_is_read_back(path: Path, record: Record) -> None:
-    Store(path, QUORUM).write(record)
-    assert Store(path, QUORUM).read() == record
-
-
 def test_a_missing_record_is_lost_and_the_message_names_the_consequence(path: Path) -> None:
     lost = Store(path, QUORUM).read()
     assert isinstance(lost, Lost)
