@@ -25,12 +25,22 @@ from chaos.targets.target import Target, TargetError
 
 MAX_CONSECUTIVE_INVALID = 3
 """Give up after this many consecutive invalid runs: the machine is too busy, or a fault cannot be healed."""
+EXCUSABLE = {
+    *("promotion", "failover", "removal", "ended-session", "bulk-load", "write-gap", "read-gap"),
+    *("recovery", "redundancy", "budget", "eviction"),
+}
+"""Findings that a busy machine can cause. Any other counts as a failure even in an invalid run."""
 
 
 def new_history(folder: Path, now: datetime | None = None) -> Path:
     """Return the path for a new history, named after the current time."""
     stamp = (now or datetime.now(UTC)).strftime("%Y%m%dT%H%M%S-%f")
     return folder / f"{stamp}.jsonl"
+
+
+def reason_of(error: Exception) -> str:
+    """Return why a run could not be completed. An unexpected exception is named, because its text can be empty."""
+    return str(error) if isinstance(error, RunError | TargetError) else repr(error)
 
 
 @dataclass(frozen=True)
@@ -79,8 +89,8 @@ class Campaign:
             path = new_history(self.folder)
             try:
                 verdict = run_once(path)
-            except (RunError, TargetError) as error:
-                self.save_unfinished(path, str(error))
+            except Exception as error:
+                self.save_unfinished(path, reason_of(error))
                 raise
             self.save(path, verdict)
             yield path, verdict
@@ -132,9 +142,9 @@ def rounds(
         this, began = experiment.with_faults(steps), time.monotonic()
         try:
             verdict = run_experiment(target, this, path, 1000 * seed + number, progress)
-        except (RunError, TargetError) as error:
-            campaign.save_unfinished(path, str(error), 1000 * seed + number)
-            if isinstance(error, TargetError):
+        except Exception as error:
+            campaign.save_unfinished(path, reason_of(error), 1000 * seed + number)
+            if not isinstance(error, RunError):
                 raise
             yield Round(number, steps, path, None, str(error))
             failed += 1

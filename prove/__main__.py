@@ -121,11 +121,11 @@ def work(
         progress.step(
             f"{item.part}: {item.name}, about {summary.minutes([item])} of {summary.minutes(left())} left"
         )
-        runner.run(item)
-        stuck = stuck + 1 if runs_of(item) == before else 0
+        has_hung = runner.run(item)
+        stuck = stuck + 1 if has_hung or runs_of(item) == before else 0
         if stuck:
             runner.require_new_cluster()
-            progress.step(f"{item.name} gave no result, and stays left")
+            progress.step(f"{item.name} {'hung' if has_hung else 'gave no result'}, and stays left")
             exit_code = INVALID
         if stuck or args.again:
             finished.add((item.part, item.name))

@@ -11,7 +11,7 @@ from typing import Literal
 from chaos.bench import records, report
 from chaos.bench.plan import OURS
 from chaos.bench.session import UNFINISHED
-from chaos.campaign import SINGLE, SOAK
+from chaos.campaign import EXCUSABLE, SINGLE, SOAK
 from chaos.mutants import run as mutants
 from chaos.report import results, results_page
 from e2e.support.results import Row, kept
@@ -20,11 +20,6 @@ TESTS = Path("results", "e2e-full.json")
 SHARE = 0.5
 """The fraction of the clients in the soak and in published series. Two cores are too slow for all."""
 SEED = 1
-EXCUSABLE = {
-    *("promotion", "failover", "removal", "ended-session", "bulk-load", "write-gap", "read-gap"),
-    *("recovery", "redundancy", "budget", "eviction"),
-}
-"""Findings that a busy machine can cause. Any other counts as a failure even in an invalid run."""
 State = Literal["passed", "failed", "skipped", "left"]
 
 

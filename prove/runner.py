@@ -64,14 +64,15 @@ class Runner:
         self._note.unlink(missing_ok=True)
         self._is_prepared = True
 
-    def run(self, item: Item) -> None:
-        """Run an item's steps. Their outcomes are in results/ afterwards."""
+    def run(self, item: Item) -> bool:
+        """Run an item's steps, which record their outcomes. Return whether one hung that results/ does not show."""
         root, is_test = self._settings.cluster.root, item.part == "tests"
         self._note.write_text(TEST_IN_PROGRESS if is_test else f"{item.name} was interrupted")
         limit_s, began = OVERRUN * item.seconds + SPARE_S, time.monotonic()
         before = kept(root / TESTS)
         exit_code = self._python(item.command(item.steps), limit_s)
-        if is_test and exit_code and time.monotonic() - began >= limit_s:
+        has_hung = exit_code != 0 and time.monotonic() - began >= limit_s
+        if is_test and has_hung:
             self._record_hung_test(item, before, limit_s)
         self._is_prepared = exit_code == 0
         if self._is_prepared:
@@ -82,6 +83,7 @@ class Runner:
             # The next pytest command deletes these logs.
             shutil.copytree(root / "build" / "e2e-logs", root / "build" / "prove", dirs_exist_ok=True)
             self._progress.note("the logs of failed tests are in build/prove/")
+        return has_hung and not is_test
 
     def _record_hung_test(self, item: Item, before: Sequence[Row], limit_s: float) -> None:
         """Record the test that the timeout interrupted as failed, or a later pass would hide that it hung."""

@@ -79,7 +79,7 @@ def page(recorded: Recorded, code: str, tests: Sequence[str]) -> str:
 [`make prove`](../prove/README.md) records every run in this folder, and `{REGENERATE}` generates this page.
 The figures are in [Results](../docs/reference/results.md) and the [benchmark](../docs/how-to/benchmark.md).
 The table counts only the planned tests, [mutants](mutants.md), series of runs and soak rounds.
-Every failed, skipped or invalid run of that code is listed below it.
+Every failed, skipped or invalid run of that code is listed below it; a mutant's invalid runs are in its outcome.
 
 ## Current code when this page was generated: `{code}`
 

@@ -13,12 +13,12 @@ from chaos.bench import records
 from chaos.bench.plan import alternating
 from chaos.bench.platforms import Platform
 from chaos.bench.records import Record, Setup
-from chaos.campaign import MAX_CONSECUTIVE_INVALID
+from chaos.campaign import MAX_CONSECUTIVE_INVALID, reason_of
 from chaos.checkers.verdict import Verdict
 from chaos.deadlines import DEADLINES
 from chaos.observers.watch import health_problems
 from chaos.progress import HEAL, Progress, RunError
-from chaos.targets.target import TargetError, wait_until
+from chaos.targets.target import wait_until
 
 RECORDS = "records.jsonl"
 UNFINISHED = "The run could not be completed."
@@ -95,8 +95,9 @@ class Session:
             for _ in range(MAX_CONSECUTIVE_INVALID):
                 try:
                     outcome = measure(case, subject)
-                except (RunError, TargetError) as error:
-                    self.save(stage, case, subject, Outcome({}, "", invalid_because=(UNFINISHED, str(error))))
+                except Exception as error:
+                    why = UNFINISHED, reason_of(error)
+                    self.save(stage, case, subject, Outcome({}, "", invalid_because=why))
                     raise
                 self.save(stage, case, subject, outcome)
                 if not outcome.invalid_because:

@@ -22,7 +22,7 @@ from typing import Literal
 from rich.console import Console
 from rich.table import Table
 
-from chaos.campaign import new_history
+from chaos.campaign import EXCUSABLE, new_history
 from chaos.checkers.verdict import Verdict
 from chaos.clients.scheduling import prefer_this_process
 from chaos.code_hash import deployed_code
@@ -134,19 +134,22 @@ class Trial:
         log = self._folder / "deploy.log"
         self._platform = Platform(settings.cluster, log, progress.step)
         self._controls: dict[str, Verdict] = {}
+        self._invalid: list[str] = []
+        """Why each repeated run of the current mutant was invalid."""
 
     def outcomes(self, mutants: Iterable[Mutant]) -> Iterator[MutantResult]:
         """Yield each mutant's outcome, errors included. Raises RestoreError if the original cannot be restored."""
         self._platform.restore()
         code = deployed_code(self._settings.cluster, self._progress.note) if self._is_published else ""
         for mutant in mutants:
-            began = time.monotonic()
+            began, self._invalid = time.monotonic(), []
             try:
                 with self._platform.changing() as deploy:
                     outcome = conclude(mutant, self._runs(mutant, deploy))
             except (RunError, TargetError, ExperimentError) as error:
                 outcome = failed(mutant, " ".join(str(error).split()))
-            yield replace(outcome, took_s=round(time.monotonic() - began, 1), code=code)
+            why = outcome.why + "".join(f"; invalid run of {one}" for one in self._invalid)
+            yield replace(outcome, why=why, took_s=round(time.monotonic() - began, 1), code=code)
 
     def _runs(self, mutant: Mutant, deploy: Callable[[Mutant], None]) -> Iterator[Verdict]:
         """Perform the three runs for `conclude` lazily."""
@@ -161,15 +164,19 @@ class Trial:
         if mutant.beside:
             name = f"{mutant.name}-beside"
             deploy(replace(mutant, name=name, how="control run, without the mutation itself", change={}))
-            return self._valid_run(name, experiment, restores=mutant.restores)
+            return self._valid_run(name, experiment, restores=mutant.restores, is_control=True)
         if mutant.experiment not in self._controls:
             self._progress.step(f"control run: {experiment.name} on the original platform")
-            self._controls[mutant.experiment] = self._valid_run(ORIGINAL, experiment)
+            self._controls[mutant.experiment] = self._valid_run(ORIGINAL, experiment, is_control=True)
         return self._controls[mutant.experiment]
 
-    def _valid_run(self, name: str, experiment: Experiment, *, restores: bool = False) -> Verdict:
-        """Run an experiment on the deployed platform until a run is valid. Raises RunError and TargetError."""
-        why = ""
+    def _valid_run(
+        self, name: str, experiment: Experiment, *, restores: bool = False, is_control: bool = False
+    ) -> Verdict:
+        """Run an experiment on the deployed platform until a run is valid. Raises RunError and TargetError.
+
+        An invalid control run counts too if a busy machine does not explain its findings, such as a lost write.
+        """
         for _ in range(TRIES):
             path = new_history(self._folder / name)
             try:
@@ -180,14 +187,15 @@ class Trial:
                 # On a busy machine a fault can be injected too late to have its effect, so try again.
                 why = str(error).rstrip(".")
             else:
-                if verdict.valid:
+                if verdict.valid or (is_control and not EXCUSABLE.issuperset(failed_checkers(verdict))):
                     self._progress.note(
                         f"failed checkers: {', '.join(failed_checkers(verdict)) or 'none'}; {path}"
                     )
                     return verdict
                 why = "; ".join(verdict.invalid_because)
             self._progress.note(f"invalid run: {why}")
-        raise RunError(f"{TRIES} runs of {experiment.name} were invalid: {why}.")
+            self._invalid.append(f"{name}: {' '.join(why.split())}")
+        raise RunError(f"{TRIES} runs of {experiment.name} were invalid")
 
 
 class _MutantTarget(KindTarget):

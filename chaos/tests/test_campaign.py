@@ -78,6 +78,12 @@ def test_consecutive_invalid_runs_abort_the_campaign(campaign: Campaign) -> None
         list(campaign.repeat(ending_in(*[INVALID] * 9), 2))
 
 
+def test_a_run_that_crashes_is_recorded(campaign):
+    with pytest.raises(ZeroDivisionError):
+        list(campaign.repeat(lambda _: 1 / 0, 1))
+    assert "ZeroDivisionError" in lines(campaign.lines)[0].invalid_because[0]
+
+
 def test_histories_are_stored_by_experiment_and_release(tmp_path: Path) -> None:
     series = Series("pod-lost", "kind", "sha256:12 ab")
     campaign = Campaign(series, tmp_path, tmp_path / "results.jsonl")

@@ -114,6 +114,7 @@ def test_a_test_that_hangs_has_failed(tmp_path, monkeypatch):
     settings = SimpleNamespace(cluster=SimpleNamespace(root=tmp_path, cache=tmp_path))
     runner.Runner(settings, "new", SILENT).run(Plan(Recorded(), "new", TESTS).items()[0])
     assert [Recorded.read(tmp_path).test("new", test).state for test in TESTS] == ["passed", "failed", "left"]
+    assert runner.Runner(settings, "new", SILENT).run(Plan(Recorded(), "new", []).items()[-1]), "a benchmark"
 
 
 @pytest.mark.parametrize(("minutes", "started", "exit_code"), [(5, [], 0), (15, ["a.py::x", "a.py::y"], 3)])

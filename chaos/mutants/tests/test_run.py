@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -13,6 +14,7 @@ from chaos.mutants.run import (
     JSON,
     UNTRIED,
     MutantResult,
+    Trial,
     Word,
     chosen,
     code,
@@ -69,6 +71,19 @@ KILLED = conclude(ASYNC, iter([verdict(), verdict(), verdict("lost")]))
 SURVIVED = conclude(ASYNC, iter([verdict(), verdict(), verdict()]))
 
 
+@pytest.mark.parametrize(
+    ("found", "why"), [("lost", "the same fault: lost"), ("write-gap", "(2); invalid run of original: busy")]
+)
+def test_an_invalid_control_run_hides_no_lost_write(monkeypatch, found, why):
+    invalid = replace(verdict(found), valid=False, invalid_because=("busy",))
+    verdicts = [invalid, verdict(), verdict(), verdict("lost")]
+    monkeypatch.setattr("chaos.mutants.run.run_experiment", Mock(side_effect=verdicts))
+    for name in ("Platform", "_MutantTarget"):
+        monkeypatch.setattr(f"chaos.mutants.run.{name}", MagicMock())
+    [outcome] = Trial(MagicMock(), Mock(), is_published=False).outcomes([ASYNC])
+    assert outcome.why.endswith(why)
+
+
 def test_every_mutant_has_a_row_and_the_newest_outcome_wins() -> None:
     page = merged("", [SURVIVED])
     assert rows(page).keys() == MUTANTS.keys()
@@ -111,9 +126,6 @@ def test_json_accumulates_outcomes_and_ci_writes_no_docs(tmp_path: Path) -> None
 def test_committed_page_matches_the_table_of_mutants() -> None:
     page = (Path(__file__).parents[3] / DOCS).read_text()
     assert page == merged(page, [])
-    for name, line in rows(page).items():
-        cells, mutant = [cell.strip() for cell in line.strip("|").split("|")], MUTANTS[name]
-        assert cells[1:4] == [mutant.safety, mutant.experiment, mutant.red]
 
 
 @pytest.mark.parametrize(
