@@ -284,15 +284,23 @@ def conditions(records: Sequence[Record]) -> str:
     how = f"`{commands.pop()}`" if len(commands) == 1 else "the commands in `results/bench.jsonl`"
     text = (
         f"{OURS} {each_once(one.release for one in setups)} (profile {each_once(f'`{one.profile}`' for one in setups)})"
-        f" and {PATRONI} {each_once(one.patroni for one in setups)} on one kind cluster:"
-        f" {each_once(one.processor for one in setups)}."
+        f" and {PATRONI} {each_once(one.patroni for one in setups)} on kind."
         f" Measured with {how}."
     )
-    stages: dict[str, list[str]] = {}
+    return f"{text} Stages: {origins(records)}.{failures(records)}"
+
+
+def origins(records: Sequence[Record]) -> str:
+    """Name the code and the processor of each stage, and of each case if those differ within a stage."""
+    groups: dict[str, list[Record]] = {}
     for one in records:
-        stages.setdefault(code_of(one), []).append(one.stage)
-    text += f" Stages: {'; '.join(f'{each_once(names)} on {code}' for code, names in stages.items())}."
-    return text + failures(records)
+        groups.setdefault(f"{code_of(one)} ({one.setup.processor})", []).append(one)
+
+    def name(one: Record) -> str:
+        is_split = sum(any(other.stage == one.stage for other in group) for group in groups.values()) > 1
+        return f"{one.stage} `{one.case}`" if is_split else one.stage
+
+    return "; ".join(f"{each_once(map(name, group))} on {origin}" for origin, group in groups.items())
 
 
 def failures(records: Sequence[Record]) -> str:

@@ -37,7 +37,7 @@ def test_an_invalid_run_counts_only_with_its_lost_writes():
         in text
     )
     assert "Invalid runs, which were repeated: 1. **Failed checks:** lost (kube-flask, pod-lost)." in text
-    assert "Test CPU, 2 cores. Measured with `make bench`." in text
+    assert "`make bench`. Stages: downtime on release 1.2.0 (Test CPU, 2 cores)." in text
     assert "**Failed checks:** lost" in report.headline([*BOTH, invalid], "")
     of_newer_code = replace(invalid, setup=replace(SETUP, code="new"))
     assert "**Failed checks:** lost" in report.page(records.current([*BOTH, of_newer_code]))
