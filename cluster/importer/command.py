@@ -26,7 +26,7 @@ from synth.typed import typed
 
 __all__ = ["main"]
 
-INFORMATION = ("derived from ", "a database created by release ")
+INFORMATION = "derived from "
 """Lines of synth that ask for nothing in a new deployment."""
 HEADING = "# Imported from Bitnami's postgresql-ha chart. `kube-flask settings` lists all settings.\n"
 
