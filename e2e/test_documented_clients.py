@@ -75,7 +75,7 @@ def test_a_changed_password_takes_effect_without_drift_from_the_manifests(databa
     before = databases.secret("shop")["password"]
     databases.run_blocks(commands("Change the password"))
     assert databases.secret("shop")["password"] != before
-    eventually(lambda: databases.query("shop", "SELECT 1"), bool, within=PROPAGATED_S)
+    eventually(lambda: databases.logs_in("shop"), bool, within=PROPAGATED_S)
     # The diff must exit with 0: the live objects still match the manifests.
     databases.run_blocks([DIFF])
 

@@ -126,7 +126,7 @@ def test_a_database_migrates_from_bitnami_and_back(
         within=PROPAGATED_S,
     )
     for role in ("shop", "report"):
-        eventually(lambda role=role: destination.query(role, "SELECT 1", "shop"), bool, within=PROPAGATED_S)
+        eventually(lambda role=role: destination.logs_in(role, "shop"), bool, within=PROPAGATED_S)
     assert "pg_trgm" in run_section(BETWEEN)
     run_section(REHEARSE)
     chart.psql("INSERT INTO customers (name) VALUES ('new after the rehearsal')")

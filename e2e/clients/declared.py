@@ -28,7 +28,7 @@ from e2e.conftest import BUILD
 from e2e.support.documented import CommandRunner
 from e2e.support.kubectl import Kubectl
 from e2e.support.node_ports import DECLARED_READ_PORT, expose_read_service
-from e2e.support.platform import CONNECT_S, primary, psql, wait_healthy
+from e2e.support.platform import CONNECT_S, pgpool_endpoints, primary, psql, wait_healthy
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
@@ -89,17 +89,21 @@ class Declared:
         members = {f"{instance}.postgres": end for instance, end in addresses.direct.items()}
         return {"pgpool-rw": addresses.pool, "pgpool-ro": reading, **members}
 
-    def query(self, role: str, statement: str, database: str = "") -> list[tuple[Any, ...]]:
+    def logs_in(self, role: str, database: str = "") -> bool:
+        """Log in through every pooler, because each one reloads passwords independently. Raises psycopg2.Error."""
+        return all(self.query(role, "SELECT 1", database, [one]) for one in pgpool_endpoints(self.target))
+
+    def query(self, role: str, sql: str, database: str = "", via: Sequence[Endpoint] = ()) -> list[Any]:
         """Run a statement through pgpool as `role`, by default in that role's database. Raises psycopg2.Error."""
         clients = self.target.access.clients
         password = self.secret(role).get("password", "")
         login: Login = replace(clients.login(), user=role, password=password, database=database or role)
         with closing(
-            psycopg2.connect(**parameters(clients.pgpool, login), connect_timeout=CONNECT_S)
+            psycopg2.connect(**parameters(via or clients.pgpool, login), connect_timeout=CONNECT_S)
         ) as session:
             session.autocommit = True
             with session.cursor() as cursor:
-                cursor.execute(statement)
+                cursor.execute(sql)
                 return list(cursor.fetchall())
 
 
@@ -123,7 +127,7 @@ def declared(
     try:
         found.run_blocks(commands)
         for name in wanted["databases"]:
-            eventually(lambda name=name: found.query(name, "SELECT 1"), bool, within=CREATED_S)
+            eventually(lambda name=name: found.logs_in(name), bool, within=CREATED_S)
         yield found
     finally:
         kubectl("delete", "service", READ_SERVICE)
