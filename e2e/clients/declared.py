@@ -91,7 +91,8 @@ class Declared:
 
     def logs_in(self, role: str, database: str = "") -> bool:
         """Log in through every pooler, because each one reloads passwords independently. Raises psycopg2.Error."""
-        return all(self.query(role, "SELECT 1", database, [one]) for one in pgpool_endpoints(self.target))
+        poolers = pgpool_endpoints(self.target)
+        return bool(poolers) and all(self.query(role, "SELECT 1", database, [one]) for one in poolers)
 
     def query(self, role: str, sql: str, database: str = "", via: Sequence[Endpoint] = ()) -> list[Any]:
         """Run a statement through pgpool as `role`, by default in that role's database. Raises psycopg2.Error."""

@@ -126,6 +126,7 @@ def test_json_accumulates_outcomes_and_ci_writes_no_docs(tmp_path: Path) -> None
 def test_committed_page_matches_the_table_of_mutants() -> None:
     page = (Path(__file__).parents[3] / DOCS).read_text()
     assert page == merged(page, [])
+    assert all(f"| {m.name} | {m.safety} | {m.experiment} | {m.red} |" in page for m in MUTANTS.values())
 
 
 @pytest.mark.parametrize(
