@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import statistics
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import product
@@ -295,10 +296,10 @@ def origins(records: Sequence[Record]) -> str:
     groups: dict[str, list[Record]] = {}
     for one in records:
         groups.setdefault(f"{code_of(one)} ({one.setup.processor})", []).append(one)
+    origins_by_stage = Counter(stage for group in groups.values() for stage in {one.stage for one in group})
 
     def name(one: Record) -> str:
-        is_split = sum(any(other.stage == one.stage for other in group) for group in groups.values()) > 1
-        return f"{one.stage} `{one.case}`" if is_split else one.stage
+        return f"{one.stage} `{one.case}`" if origins_by_stage[one.stage] > 1 else one.stage
 
     return "; ".join(f"{each_once(map(name, group))} on {origin}" for origin, group in groups.items())
 
