@@ -8,7 +8,6 @@ from pathlib import Path
 from chaos.bench import chart, records, tables
 from chaos.bench.plan import HEADLINE, HEADLINE_RUNS
 from chaos.bench.records import Record
-from chaos.code_hash import code_hash
 from chaos.files import write_atomically
 from chaos.report.results import ReportError
 
@@ -16,7 +15,6 @@ PAGE, CHART = "benchmark.md", "benchmark.svg"
 PUBLISHED, MANUAL = Path("results", "bench.jsonl"), Path("docs", "how-to", PAGE)
 BEGIN, END = "<!-- bench:begin -->", "<!-- bench:end -->"
 NOTHING = "No benchmark run is recorded; run `make bench`."
-OLDER = "**These results are of older code than this commit.** "
 
 
 def page(shown: Sequence[Record]) -> str:
@@ -55,16 +53,15 @@ def quoted(published: Sequence[Record]) -> list[Record]:
     return records.current([one for one in runs if not one.setup.code])
 
 
-def headline(published: Sequence[Record], code: str) -> str:
-    """Return the README's table, which says so if its runs are not of the code hash `code`."""
+def headline(published: Sequence[Record]) -> str:
+    """Return the README's table, and what it was measured on."""
     shown = quoted(published)
     lost = sum(one.figures.get("lost") or 0 for one in shown)
     codes = tables.each_once(map(tables.code_of, shown))
     machines = "; ".join(dict.fromkeys(one.setup.processor for one in shown))
-    older = "" if code and all(one.setup.code == code for one in shown) else OLDER
     more = f"[Method, all figures, and where Patroni is better]({MANUAL.as_posix()})."
     measured = f"Measured with {codes} on kind ({machines}); lost writes: {lost:.0f}."
-    return f"{tables.summary(shown)}\n\n{older}{measured}{tables.failures(shown)} {more}\n"
+    return f"{tables.summary(shown)}\n\n{measured}{tables.failures(shown)} {more}\n"
 
 
 def write(shown: Sequence[Record], folder: Path) -> str:
@@ -89,7 +86,7 @@ def publish(new: Sequence[Record], root: Path) -> None:
         raise ReportError(NOTHING)
     texts = {root / MANUAL: between_markers(root / MANUAL, page(shown))}
     if tables.summary(quoted(merged)):
-        texts[root / "README.md"] = between_markers(root / "README.md", headline(merged, code_hash(root)))
+        texts[root / "README.md"] = between_markers(root / "README.md", headline(merged))
     if compared := tables.comparisons(shown):
         texts[root / "docs" / "images" / CHART] = chart.draw(compared)
     records.add(root / PUBLISHED, new)

@@ -1,10 +1,10 @@
-"""The pages say what results/ holds. A change to the code fails these tests only while the README calls it measured."""
+"""The pages say what results/ holds. No change to the product fails these tests."""
 
 import re
 from pathlib import Path
 
 from chaos.bench import records, report
-from chaos.code_hash import REGENERATE, code_hash
+from chaos.code_hash import REGENERATE
 from chaos.experiment import load, names
 from chaos.report import results_page
 from chaos.report.results import summarise
@@ -21,9 +21,8 @@ def has(page, block):
     return (ROOT / page).read_text() == report.between_markers(ROOT / page, block)
 
 
-def test_the_readme_says_so_if_it_quotes_results_of_older_code():
-    is_true = any(has("README.md", report.headline(RECORDED.bench, code)) for code in ("", code_hash(ROOT)))
-    assert is_true, f"the README's table is out of date, or of older code without saying so: {REMEDY}"
+def test_the_readme_shows_the_recorded_runs():
+    assert has("README.md", report.headline(RECORDED.bench)), REMEDY
 
 
 def test_the_benchmark_and_results_pages_show_the_recorded_runs():

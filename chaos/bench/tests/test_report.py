@@ -38,7 +38,7 @@ def test_an_invalid_run_counts_only_with_its_lost_writes():
     )
     assert "Invalid runs, which were repeated: 1. **Failed checks:** lost (kube-flask, pod-lost)." in text
     assert "`make bench`. Stages: downtime on release 1.2.0 (Test CPU, 2 cores)." in text
-    assert "**Failed checks:** lost" in report.headline([*BOTH, invalid], "")
+    assert "**Failed checks:** lost" in report.headline([*BOTH, invalid])
     of_newer_code = replace(invalid, setup=replace(SETUP, code="new"))
     assert "**Failed checks:** lost" in report.page(records.current([*BOTH, of_newer_code]))
 
@@ -71,7 +71,7 @@ def test_only_runs_of_one_code_hash_are_mixed_across_processors(code, is_mixed):
     assert records.current(both) == (both if is_mixed else both[1:])
 
 
-def test_the_readme_quotes_the_newest_complete_code_hash_and_says_if_it_is_older():
+def test_the_readme_quotes_the_newest_complete_code_hash():
     figures = {
         DOWNTIME: {"downtime": 1},
         RECOVERY: {"outage.http": 3, "outage.sessions": 9, "return.slowest": 5, "return.failed": 2},
@@ -84,11 +84,11 @@ def test_the_readme_quotes_the_newest_complete_code_hash_and_says_if_it_is_older
     ]
     first, second = ([record(*cell, replace(SETUP, code=code)) for cell in cells * 10] for code in "ab")
     assert report.quoted([*BOTH, *first[1:]]) == BOTH
-    text = report.headline([*BOTH, *first, *second[1:]], "a")
+    text = report.headline([*BOTH, *first, *second[1:]])
     assert "| standby's node cut off | recovery time | 9.00 s / 9.00 s (10) | 9.00 s / 9.00 s (10) |" in text
-    assert (text.count("(10)"), report.OLDER in text) == (18, False)
+    assert text.count("(10)") == 18
     assert text.count("errors") == text.count("5.00 s (10); errors: 20") == 4
-    assert f"{report.OLDER}Measured with code `a`" in report.headline([*first, *second[1:]], "b")
+    assert "Measured with code `a`" in text
 
 
 @pytest.mark.parametrize(
@@ -103,8 +103,7 @@ def test_the_return_of_a_node_counts_as_recovery_only_if_clients_still_failed(ro
 
 
 @pytest.fixture
-def root(tmp_path, monkeypatch):
-    monkeypatch.setattr(report, "code_hash", lambda root: "abc")
+def root(tmp_path):
     for path in (tmp_path / "README.md", tmp_path / report.MANUAL, tmp_path / "docs/images/other"):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(MARKED)
