@@ -15,6 +15,8 @@ from collections.abc import Iterable
 from ha.base.process import send
 from ha.base.settings import Settings
 from ha.base.terminations import Reason, record
+from ha.postgres.limits.backends import is_walsender
+from ha.postgres.limits.cpu_priority import title_of
 from ha.postgres.monitoring.progress import Walsender
 from ha.postgres.monitoring.status import Answers, NodeStatus
 
@@ -33,17 +35,30 @@ class DeadWalsenders:
         self._timeout_s = settings.timing.wal_sender_timeout_s
         self._instances = {one.name for one in settings.possible}
         self._since: dict[tuple[int, str | None], float] = {}
+        self._terminated: set[int] = set()
 
     def terminate(self, walsenders: Iterable[Walsender], answers: Answers) -> None:
         """Terminate the walsenders of standbys that are silent for too long. `walsenders` must be a fresh poll."""
+        self._terminate_again()
         now = time.monotonic()
         sending = (one for one in walsenders if one.state in ("catchup", "streaming"))
         ours = {(one.pid, one.replied): one for one in sending if one.name in self._instances}
         self._since = {key: self._since.get(key, now) for key in ours}
         for key, one in ours.items():
             silent_s = now - self._since[key]
-            if silent_s >= self._timeout_s and not is_vouched_for(answers.get(one.name)):
+            is_dead = silent_s >= self._timeout_s and not is_vouched_for(answers.get(one.name))
+            if is_dead and one.pid not in self._terminated:
                 why = f"it has been silent for {silent_s:.0f} s"
                 record(Reason.SILENT_STANDBY, f"the walsender of {one.name}", why)
                 send(one.pid, signal.SIGTERM)
-                self._since[key] = now
+                self._terminated.add(one.pid)
+
+    def _terminate_again(self) -> None:
+        """Repeat SIGTERM to the terminated walsenders that still exist.
+
+        A terminated walsender first sends its error message, which blocks while its socket is full. Only another
+        SIGTERM ends that, and a fast shutdown waits for it. So this step needs no poll, which a shutdown would refuse.
+        """
+        self._terminated = {pid for pid in self._terminated if is_walsender(title_of(pid))}
+        for pid in self._terminated:
+            send(pid, signal.SIGTERM)

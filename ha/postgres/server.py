@@ -24,7 +24,7 @@ from ha.postgres.config.alter_system import (
     command_line,
 )
 from ha.postgres.data_directory import Volume
-from ha.postgres.limits.backends import is_foreign_walsender, is_walsender, terminate
+from ha.postgres.limits.backends import is_foreign_walsender, is_walsender, sends_base_backup, terminate
 from ha.postgres.limits.cpu_priority import BELOW_AGENT, title_of
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.monitoring.status_query import STATUS, read_status
@@ -152,13 +152,14 @@ class Server(Child):
         PostgreSQL waits until every standby and logical consumer has acknowledged all WAL. So the instances now get the
         short wal_sender_timeout. Many logical consumers acknowledge only once a minute, and a user's own replica may be
         far behind, so their walsenders are terminated, like those of lagging read replicas. They get the rest from the
-        next primary.
+        next primary. PostgreSQL aborts a clone's base backup itself, but with one SIGTERM, which may not be enough.
         """
         timeout = f"wal_sender_timeout = '{self._settings.timing.wal_sender_timeout_s}s'\n"
         put(self._settings.run / STOPPING, timeout)
         terminated, lagging = [], self.lagging()
         for title, pid in ((title_of(pid), pid) for pid, _, parent, _ in processes() if parent in self.pids):
-            if is_foreign_walsender(title) or (pid in lagging and is_walsender(title)):
+            is_lagging = pid in lagging and is_walsender(title)
+            if is_foreign_walsender(title) or sends_base_backup(title) or is_lagging:
                 if terminate(pid, Reason.SHUTDOWN, "its consumer would delay the shutdown"):
                     terminated.append(pid)
             elif is_walsender(title):

@@ -17,6 +17,7 @@ __all__ = [
     "is_own_process",
     "is_parallel_worker",
     "is_walsender",
+    "sends_base_backup",
     "terminate",
     "waits_for_standby",
 ]
@@ -52,6 +53,11 @@ def is_walsender(title: str) -> bool:
 def is_foreign_walsender(title: str) -> bool:
     """Return whether a process sends WAL to a logical consumer, or to a replica that is none of the instances."""
     return is_walsender(title) and not OWN_WALSENDER.match(title)
+
+
+def sends_base_backup(title: str) -> bool:
+    """Return whether a process copies the data directory to pg_basebackup (basebackup.c)."""
+    return is_walsender(title) and ' sending backup "' in title
 
 
 def waits_for_standby(title: str) -> bool:

@@ -288,13 +288,20 @@ def test_the_short_walsender_timeout_applies_only_during_a_fast_stop(settings: S
 
 
 @pytest.mark.parametrize(
-    ("role", "lags", "code"),
-    [("report", False, -signal.SIGTERM), ("repmgr", True, -signal.SIGTERM), ("repmgr", False, None)],
+    ("role", "activity", "lags", "code"),
+    [
+        ("report", "streaming 0/1", False, -signal.SIGTERM),
+        ("repmgr", "streaming 0/1", True, -signal.SIGTERM),
+        ("repmgr", 'sending backup "pg_basebackup base backup"', False, -signal.SIGTERM),
+        ("repmgr", "streaming 0/1", False, None),
+    ],
 )
-def test_a_foreign_or_lagging_walsender_gets_sigterm_until_it_exits(settings, role, lags, code):
+def test_a_walsender_that_would_delay_a_shutdown_gets_sigterm_until_it_exits(
+    settings, role, activity, lags, code
+):
     render_config(settings)
     blocked = "trap '' HUP; trap 'trap - TERM' TERM; echo; while :; do read -t 0.01; done"
-    title = f"postgres: walsender {role} 10.0.0.1(1) streaming 0/1"
+    title = f"postgres: walsender {role} 10.0.0.1(1) {activity}"
     with subprocess.Popen([title, "-c", blocked], executable="bash", stdin=PIPE, stdout=PIPE) as walsender:
         try:
             walsender.stdout.readline()
