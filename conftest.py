@@ -16,6 +16,34 @@ import pytest
 INITDB = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
 OPTIONS = ("--no-sync", "--wal-segsize=1", "--locale=C.utf8", "--encoding=UTF8", "--username=postgres")
 AUTH = ("--auth-local=trust", "--auth-host=scram-sha-256")
+FEATURES_OF_FOLDERS = {
+    "app": ("todo",),
+    "chaos": ("chaos",),
+    "cluster": ("deploy",),
+    "cluster/importer": ("move",),
+    "cluster/operations": ("commands",),
+    "cluster/sites": ("site",),
+    "docs": ("commands",),
+    "ha": ("failover",),
+    "ha/backup": ("backup", "restore"),
+    "ha/commands": ("commands",),
+    "ha/corruption": ("storage",),
+    "ha/databases": ("databases",),
+    "ha/loader": ("move", "restore"),
+    "ha/move": ("move",),
+    "ha/net": ("security",),
+    "ha/pgpool": ("pooler",),
+    "ha/pods": ("switchover",),
+    "ha/postgres/config": ("settings",),
+    "ha/postgres/limits": ("settings",),
+    "ha/postgres/monitoring": ("failover", "status"),
+    "ha/site": ("site",),
+    "ha/upgrade": ("major_upgrade",),
+    "kube_flask": ("deploy",),
+    "prove": ("chaos",),
+    "synth": ("deploy",),
+}
+"""A unit test lies beside its code, so it gets the feature marks of the nearest folder. e2e/ marks each module."""
 
 # A failed assertion in these helpers then shows its values, as one in a test does.
 pytest.register_assert_rewrite("e2e.support", "e2e.clients")
@@ -23,6 +51,15 @@ pytest.register_assert_rewrite("e2e.support", "e2e.clients")
 # Imports and test collection create about a million long-lived objects, and rescanning them costs each pytest process 3
 # s. So the garbage collector is off until collection ends, and those objects are then frozen.
 gc.disable()
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Give a unit test the feature marks of its folder."""
+    folder = item.nodeid.partition("::")[0]
+    while folder and folder not in FEATURES_OF_FOLDERS:
+        folder = folder.rpartition("/")[0]
+    for feature in FEATURES_OF_FOLDERS.get(folder, ()):
+        item.add_marker(feature)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -12,7 +12,7 @@ from e2e.test_monitoring import NEEDS_APT, prometheus_binary
 from synth.alerts import rules
 from synth.settings.load import load
 
-pytestmark = [pytest.mark.full, NEEDS_APT]
+pytestmark = [pytest.mark.full, pytest.mark.status, NEEDS_APT]
 
 
 @pytest.fixture(autouse=True)

@@ -11,6 +11,8 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, status, wait_new_primary
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.settings
+
 RELOAD = "SELECT pg_reload_conf()"
 INCREASES = {
     "max_connections": 10,

@@ -28,7 +28,7 @@ from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.planned_work import injected
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, MULTI_NODE]
+pytestmark = [pytest.mark.full, pytest.mark.clients, MULTI_NODE]
 
 NAMESPACE = "applications"
 SETTINGS = (

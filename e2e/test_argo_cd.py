@@ -21,7 +21,7 @@ from e2e.support.version_images import load_newest
 from e2e.support.waiting import eventually
 from synth.settings.versions import DEFAULT, MAJORS
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.deploy]
 
 NAMESPACE, ELSEWHERE = "gitops", "gitops-renamed"
 RIGHT = ("backup.kind=volume", "databases.shop=")

@@ -11,6 +11,8 @@ from e2e.support.platform import primary
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.backup
+
 RELOADED_S = 20
 """Timeout for a reload. Agents poll the settings every 5 s; the rest is margin."""
 CHANGES = ("backup.every_h=5", "backup.full_every_d=3", "backup.keep_d=35", "backup.test_every_d=9")

@@ -30,7 +30,7 @@ print(call("GET", settings, settings.self_member.host, "failovers", 2).text.stri
 raise SystemExit(main(["status", "--decisions", "--json"]))
 """
 
-pytestmark = pytest.mark.only_on("kind")
+pytestmark = [pytest.mark.failover, pytest.mark.only_on("kind")]
 
 
 def blackout_under(recorded: Recorded, kind: LoadKind) -> None:

@@ -17,7 +17,7 @@ from e2e.support.platform import pod_uids, primary, status, switch_over, wait_he
 from e2e.support.waiting import eventually
 from e2e.test_rollout import deletion_errors
 
-pytestmark = [pytest.mark.full, MULTI_NODE]
+pytestmark = [pytest.mark.full, pytest.mark.switchover, MULTI_NODE]
 
 SOON_S = 45
 """Timeout for the agents to notice something, which takes up to 25 s, and for a kubelet's next update."""

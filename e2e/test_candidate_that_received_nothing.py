@@ -12,7 +12,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_new_primary, wait_reelected
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 
 
 def test_a_standby_that_received_nothing_from_the_primary_can_replace_it(

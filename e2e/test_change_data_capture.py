@@ -54,7 +54,7 @@ SELECT count(*) FROM pg_file_settings
 WHERE sourcefile LIKE '%/postgresql.auto.conf' AND name = 'wal_level' AND setting = 'logical'
 """
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.clients, pytest.mark.only_on("kind")]
 
 
 class Writer:

@@ -27,7 +27,7 @@ PROPAGATED_S = 360
 It allows 90 s for the kubelets to update the files, 60 s for clients to reload them, and a rollout of three instances.
 """
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.security]
 
 
 def members(target: KindTarget) -> tuple[str, ...]:

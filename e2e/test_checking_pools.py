@@ -23,7 +23,7 @@ from e2e.support.waiting import eventually
 from e2e.support.writers import Attempt, Writers, write
 from e2e.test_switchover import NO_PRIMARY_S, NOTICED_S, START_S, assert_no_client_errors
 
-pytestmark = [pytest.mark.full, MULTI_NODE]
+pytestmark = [pytest.mark.full, pytest.mark.switchover, MULTI_NODE]
 LOGINS, ERROR_LENGTH = 4, 200
 
 

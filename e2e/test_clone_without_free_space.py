@@ -13,7 +13,7 @@ from e2e.support.small_volume import free_mb, small_volume
 from e2e.support.waiting import eventually
 from e2e.test_promoted_by_hand import PROMOTE
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.storage, pytest.mark.only_on("kind")]
 
 FILLER = "CREATE TABLE filler AS SELECT n, repeat(md5(n::text), 8) AS t FROM generate_series(1, 1000000) n"
 SIZE = "SELECT pg_database_size('todo') / 1048576"

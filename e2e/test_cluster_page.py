@@ -14,6 +14,8 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.planned_work import injected
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.todo
+
 DESKTOP, PHONE = (1000, 900), (390, 844)
 HEALED_S = 60
 PRIMARY = "document.querySelector('#state').dataset.primary"

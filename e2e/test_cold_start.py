@@ -13,7 +13,7 @@ ALONE_S = 30
 """How long a lone instance is watched: long enough for a wrong self-promotion to show."""
 FIRST, NEXT, LAST = 0, 1, 2
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 
 
 @pytest.mark.parametrize("position", [FIRST, NEXT, LAST], ids=["first", "next", "last"])

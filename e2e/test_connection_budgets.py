@@ -15,7 +15,7 @@ from e2e.support.waiting import eventually
 from e2e.test_pooled_sessions import execute
 from ha.tests.busy_clients import busy_clients
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 NAME, ROLE, PASSWORD = "budgets", "budget_service", "a second role"
 TENANTS = [f"budget_tenant_{number}" for number in range(4)]
 POOL, TOTAL = 20, 30

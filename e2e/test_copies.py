@@ -21,7 +21,7 @@ SUBSCRIBE = (
 ATTEMPT = "could not connect to the publisher"
 """The publisher does not exist, so a subscription that runs keeps logging this."""
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.only_on("kind")]
 
 
 class Installation(UpgradedDeployment):

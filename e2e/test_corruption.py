@@ -14,7 +14,7 @@ from e2e.support.platform import primary, psql, status, wait_healthy, wait_new_p
 from e2e.support.waiting import eventually
 from e2e.test_restore_table import output_of
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.storage]
 
 
 @pytest.fixture

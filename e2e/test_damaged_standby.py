@@ -11,7 +11,7 @@ from e2e.support.waiting import eventually
 BASE = "/var/lib/postgresql/pgdata/base"
 CLONED = "decision clone: it cannot open its databases"
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.storage]
 
 
 def destroy(target: KindTarget, kubectl: Kubectl, pattern: str) -> str:

@@ -14,7 +14,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full]
+pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full, pytest.mark.databases]
 
 COMMANDS = [f"{sys.executable} -m kube_flask synth --settings my.yaml", "kubectl apply --server-side -f dist"]
 GROUPS = ", ".join(f'"kube_flask.{one}.shop"' for one in ("read", "write", "read-granted", "write-granted"))

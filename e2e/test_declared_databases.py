@@ -37,7 +37,7 @@ CHANGED_S = 30
 SPECIAL_CHARACTERS = " :\\'\"%@/ż"
 CONNECT_S = 5
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.databases, pytest.mark.only_on("kind")]
 
 
 @dataclass(frozen=True)

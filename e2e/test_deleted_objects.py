@@ -22,6 +22,8 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import kube_flask_command, primary, status, wait_healthy
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.status
+
 GUARDED = ("kube-flask", "kube-flask-backup")
 """The Secrets that the Job never generates a second time."""
 SECRETS = (*GUARDED, "db-shop")

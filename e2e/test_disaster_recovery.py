@@ -27,6 +27,7 @@ from e2e.support.version_images import REPOSITORY, load_version_images, version_
 
 pytestmark = [
     pytest.mark.full,
+    pytest.mark.restore,
     pytest.mark.only_on("kind"),
     pytest.mark.skipif(not conda.available(), reason="SeaweedFS comes from conda-forge, with micromamba"),
 ]

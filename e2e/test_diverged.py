@@ -12,7 +12,7 @@ from e2e.support.platform import primary, psql, wait_new_primary
 LOCAL_COMMIT = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n")
 FOUND = "SELECT to_regclass('only_here') IS NOT NULL"
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 
 
 def test_a_diverged_old_primary_discards_its_unreplicated_writes(

@@ -23,6 +23,8 @@ from e2e.support.platform import (
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers
 
+pytestmark = pytest.mark.failover
+
 CACHE_S = 30.0
 PROPAGATED_S = 10.0
 """Timeout for an address change to reach the pods: well below the DNS cache time, but enough to exec into each pod."""

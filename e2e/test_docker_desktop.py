@@ -20,7 +20,7 @@ from e2e.conftest import Recorded
 from e2e.support.http_writers import with_http_writers
 from e2e.support.platform import primary, wait_healthy
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.chaos, pytest.mark.only_on("kind")]
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from e2e.support.waiting import eventually
 from ha.databases.client_host import SETTLED_S
 from ha.net.tls import CA_FILE, MOUNTED
 
-pytestmark = [pytest.mark.only_on("kind"), pytest.mark.no_faults]
+pytestmark = [pytest.mark.clients, pytest.mark.only_on("kind"), pytest.mark.no_faults]
 
 HEADINGS = list(PAGE)
 EXAMPLES = HEADINGS[HEADINGS.index("Examples") + 1 : HEADINGS.index("When the primary is lost")]

@@ -17,7 +17,7 @@ from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import CONNECT_S, primary, psql
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full]
+pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full, pytest.mark.databases]
 
 CHART, PASSWORD = "old-postgresql-ha-postgresql", "of/the chart"
 SHOP = {"password_from": {"secret": CHART}, "secret_name": CHART, "secret_keys": {"username": "user"}}

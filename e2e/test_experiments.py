@@ -13,6 +13,8 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE, Recorded
 from e2e.support.platform import primary
 
+pytestmark = [pytest.mark.chaos, pytest.mark.failover]
+
 IN_CI = {"node-killed", "postmaster-killed", "standby-lost"}
 """The experiments that run by default, along with test_failover and test_drain.
 

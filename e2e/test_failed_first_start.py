@@ -11,7 +11,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 
 NAMESPACE = "kube-flask-first-start"
 VOLUME = "get", "pvc", "data-postgres-0", "--output=jsonpath={.spec.volumeName}"

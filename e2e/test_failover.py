@@ -15,6 +15,8 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_new_primary
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.failover
+
 NODES = "SELECT node_name, type, active FROM repmgr.nodes ORDER BY node_name"
 PROMOTED = "SELECT DISTINCT event, successful FROM repmgr.events WHERE node_id = {} AND event LIKE '%promote'"
 

@@ -20,7 +20,7 @@ from e2e.support.documented import APPLY_STEPS, ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 
 PAGE = sections(ROOT / "docs" / "how-to" / "dump.md")
 DECLARE, PASSWORDS, BETWEEN, REHEARSE, MOVE, CHECK, START = (h for h in PAGE if h[0].isdigit())

@@ -12,6 +12,8 @@ from e2e.support.platform import primaries, primary, psql, status, wait_healthy,
 from e2e.support.small_volume import fill, free_mb, free_space, small_volume
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.storage
+
 SPARE_MB = 400
 FLOOD = "SELECT count(pg_logical_emit_message(false, 'flood', repeat('x', 10000000), true)) FROM generate_series(1, 60)"
 """A statement that writes 600 MB of WAL."""

@@ -14,7 +14,7 @@ from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import CONNECT_S, log_in, pgbouncer_endpoints, primary, psql
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 
 NAME = "full-primary"
 FULL = "remaining connection slots are reserved"

@@ -57,7 +57,7 @@ DROP_FAILING_TRIGGERS = (
 WATCHED_S = 20
 """Long enough for every timeout above to expire, and for pgpool's health checks to use up their retries."""
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.settings]
 
 
 @pytest.fixture

@@ -21,6 +21,8 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import kube_flask_command
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.storage
+
 POSTGRES = f"--selector={COMPONENT}=postgres"
 GROWN_S = 120
 

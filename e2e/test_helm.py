@@ -17,7 +17,7 @@ from e2e.support.platform import kube_flask_command
 from e2e.support.waiting import eventually
 from e2e.test_grow import GROWN_S, claims, expanding, grow, resize
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 
 NOTE = "pgpool.service_annotations.note"
 TIMEOUT_S = 600

@@ -14,7 +14,7 @@ from cluster.settings import Settings
 from e2e.support import helm
 from synth.__main__ import main as synth
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.deploy]
 
 Objects = dict[str, Any]
 TEXT = '{{ fail "evaluated" }} <no value> "quoted" \\ é\n---\n  {{- end }}\n\n'

@@ -23,6 +23,7 @@ from synth.settings import RELEASE
 
 pytestmark = [
     pytest.mark.full,
+    pytest.mark.deploy,
     pytest.mark.only_on("kind"),
     pytest.mark.skipif(os.geteuid() != 0, reason="only root can run the registry in the nodes' networks"),
 ]

@@ -21,6 +21,7 @@ TOOLS = ("java", "mvn")
 
 pytestmark = [
     pytest.mark.full,
+    pytest.mark.clients,
     pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason="needs a JDK and Maven (Debian: maven)"),
 ]
 

@@ -13,6 +13,8 @@ from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.deploy
+
 NAMESPACE = "guestbook"
 """The namespace of the example's chart."""
 THERE = f"--namespace={NAMESPACE}"

@@ -8,7 +8,13 @@ import pytest
 from e2e.conftest import ROOT
 from e2e.lifecycle.sequences import NAMED
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.backup,
+    pytest.mark.restore,
+    pytest.mark.site,
+    pytest.mark.only_on("kind"),
+]
 
 TIMEOUT_S = 1800
 

@@ -36,7 +36,7 @@ UNLIMITED_DELAY = "ALTER SYSTEM SET max_standby_streaming_delay = -1"
 RESET_DELAY = "ALTER SYSTEM RESET max_standby_streaming_delay"
 RELOAD = "SELECT pg_reload_conf()"
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.settings, pytest.mark.only_on("kind")]
 
 
 @pytest.fixture

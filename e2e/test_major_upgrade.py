@@ -22,7 +22,7 @@ from e2e.support.version_images import load_version_images
 from e2e.support.waiting import eventually
 from ha.upgrade.remaining_tasks import ICU_VERSION
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.major_upgrade, pytest.mark.only_on("kind")]
 
 NAMESPACE = "kube-flask-major"
 DATA = (

@@ -26,7 +26,7 @@ from e2e.support.documented import APPLY_STEPS, ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.manual_session import MY, Newcomer, commands
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
 
 README, INSTALL, CONNECT, BACKUPS = (
     "README.md",

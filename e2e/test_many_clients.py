@@ -26,7 +26,7 @@ KB_PER_CLIENT = 31
 """The memory per TLS client that the poolers' sizing assumes."""
 PROCESSES = "cat /proc/[0-9]*/stat 2>/dev/null; true"
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 
 
 @pytest.fixture

@@ -44,7 +44,7 @@ from synth.alerts import rules
 from synth.settings.load import load
 
 NEEDS_APT = pytest.mark.skipif(not shutil.which("apt-get"), reason="downloads Prometheus with apt-get")
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind"), NEEDS_APT]
+pytestmark = [pytest.mark.full, pytest.mark.status, pytest.mark.only_on("kind"), NEEDS_APT]
 
 PAGE = sections(ROOT / "docs" / "how-to" / "monitoring.md")
 [SCRAPE] = (yaml.safe_load(block.text) for block in PAGE["Without the operator"] if block.language == "yaml")

@@ -22,7 +22,7 @@ from e2e.support.move import NAMESPACE, PAGE, WEB, Migration
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 
 _, DECLARE, PASSWORDS, WAIT, POINT, SWITCH, CLEAN_UP = (one for one in PAGE if one[0].isdigit())
 GO_BACK = "Go back after the switch"

@@ -12,7 +12,7 @@ from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
 from e2e.test_second_platform import try_delete
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 
 NAME = "reader"
 """Also the suffix by which the agents recognize a read replica."""

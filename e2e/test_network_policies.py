@@ -24,6 +24,7 @@ from e2e.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.full,
+    pytest.mark.security,
     pytest.mark.only_on("kind"),
     pytest.mark.skipif(
         sys.platform != "linux", reason="builds a program on this machine and runs it on the nodes"

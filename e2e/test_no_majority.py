@@ -14,7 +14,7 @@ from e2e.support.waiting import eventually
 ALONE_S = 15
 """How long the last instance is watched for a wrong promotion: longer than a normal failover."""
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.failover, pytest.mark.only_on("kind")]
 
 
 def test_ha_unlock_promotes_the_last_instance(

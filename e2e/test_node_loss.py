@@ -25,6 +25,8 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, status, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.failover
+
 SERVICES = ("pgpool", "pgpool-rw", "pgpool-ro", "pgpool-external", "todo")
 REMOVED_S, KUBELET_RESYNC_S = 5, 10
 REPLACED_S = 120

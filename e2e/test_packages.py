@@ -21,7 +21,7 @@ pg_ctl start -D /tmp/data -l /tmp/log -o '-k /tmp -c shared_preload_libraries=re
 psql -h /tmp -c "CREATE EXTENSION repmgr; CREATE EXTENSION vector; SELECT '[1, 2]'::vector"
 """
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.deploy]
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import query
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 
 NODE_PORTS = {5432: 30436, 5433: 30437, 6432: 30438}
 FILE = "0003-pgpool.k8s.yaml"

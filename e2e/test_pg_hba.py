@@ -16,6 +16,8 @@ from e2e.support.platform import log_in, pgpool_endpoints, pod_uids, primary, ps
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.settings
+
 RELOADED_S = 20
 """Timeout for a reload. Agents poll the settings every 5 s; the rest is margin."""
 ROLE, PASSWORD = "ruled", "only-for-this-test"

@@ -14,7 +14,7 @@ from e2e.support.waiting import eventually
 from e2e.test_pooled_sessions import PID, execute
 from ha.tests.busy_clients import busy_clients
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.pooler]
 NAME = "follows"
 WITHIN_S = 5
 NEED_IT_UNUSED = (

@@ -14,7 +14,7 @@ from cluster.shell import Shell
 from e2e.pgpool_sandbox.servers import INSTANCES
 from e2e.support.sanitizer_image import sanitizer_image
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 SEED, CASES = 1, 10_000
 TIMEOUT_S = 1800
 

@@ -29,7 +29,7 @@ from e2e.test_read_write_split import *  # noqa: F403
 from e2e.test_roles_made_with_sql import *  # noqa: F403
 from e2e.test_routing import *  # noqa: F403
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 POOLER_PODS = "--selector=app.kubernetes.io/name=pgpool"
 POOLER_MEMORY = "2Gi"
 """AddressSanitizer multiplies the memory that each child process needs."""

@@ -23,7 +23,7 @@ from e2e.support.waiting import eventually
 from e2e.test_pooled_sessions import client  # noqa: F401  A fixture.
 from e2e.test_switchover import busy, writers  # noqa: F401  Fixtures.
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 ENDED = "terminating connection|server closed the connection|server conn crashed"
 
 

@@ -77,7 +77,7 @@ TRACKED_PARAMETERS = {
 }
 Client = Callable[..., connection]
 
-pytestmark = pytest.mark.no_faults
+pytestmark = [pytest.mark.pooler, pytest.mark.no_faults]
 
 
 @pytest.fixture

@@ -18,6 +18,8 @@ from e2e.support.platform import pod_uids, primary, psql, wait_healthy
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.settings
+
 RELOADED_S = 20
 """Timeout for a reload. Agents poll the settings and ALTER SYSTEM values every 5 s; the rest is margin."""
 STALLED_S = 20

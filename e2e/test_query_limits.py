@@ -31,7 +31,7 @@ SLOT = "e2e_left_behind"
 NAMED_S = 100
 """A slot is named after a minute without a consumer, and the agents check every 10 s."""
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.settings, pytest.mark.only_on("kind")]
 
 
 def test_runaway_queries_fail_and_the_primary_goes_on(target: KindTarget, kubectl: Kubectl) -> None:

@@ -17,6 +17,8 @@ from chaos.targets.target import MARK
 from e2e.conftest import MULTI_NODE, Measured, Recorded
 from e2e.support.kubectl import Kubectl
 
+pytestmark = pytest.mark.todo
+
 CLIENTS, READS = 6, 5
 """The number of clients, and the number of reads after each write."""
 BY_STANDBYS = 0.8

@@ -27,7 +27,7 @@ EVERYWHERE = {"collate.linux.utf8"}
 POOLED = {"event_trigger_login"}
 """Tests that fail only through PgBouncer, where a client's login does not start a backend session."""
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 
 
 @pytest.fixture(scope="module")

@@ -19,7 +19,13 @@ from e2e.support.upgraded_deployment import NEW, OLD
 from e2e.support.version_images import REPOSITORY, version_tag
 from ha.base.tests.test_settings import RAW
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.major_upgrade,
+    pytest.mark.move,
+    pytest.mark.restore,
+    pytest.mark.only_on("kind"),
+]
 
 SUITES = "kube-flask/regression"
 SOURCES = "ha", "e2e", "docs"

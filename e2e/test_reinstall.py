@@ -7,7 +7,7 @@ from e2e.support.other_deployment import OtherDeployment
 from e2e.support.upgraded_deployment import SETTINGS, UpgradedDeployment
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.restore, pytest.mark.only_on("kind")]
 
 NAMESPACE = "kube-flask-reinstall"
 CLAIMS = [f"data-postgres-{ordinal}" for ordinal in range(3)]

@@ -19,7 +19,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 
 ADD, SWITCH, REMOVE = (heading for heading in PAGE if heading[0].isdigit())
 SWITCH_S = 5

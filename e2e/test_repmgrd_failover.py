@@ -12,7 +12,7 @@ from chaos.mutants.table import MUTANTS
 from e2e.support.platform import primary, psql, wait_new_primary
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 MONITORED = (
     "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'repmgr' AND client_addr IS NOT NULL"
 )

@@ -22,6 +22,8 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pod_uids, primary, psql
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.todo
+
 FAULTS = (
     pytest.param("drain", marks=MULTI_NODE),
     *("pod-lost", "pgpool-lost", "postmaster-killed", "standby-lost"),

@@ -22,7 +22,7 @@ from ha.backup.report import backup_status
 
 BACKED_UP_S = 420
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.restore, pytest.mark.only_on("kind")]
 
 
 @pytest.fixture(autouse=True)

@@ -15,7 +15,7 @@ WRITE_MUCH_WAL = (
 )
 OLDEST = "SELECT min(substr(name, 9)) FROM pg_ls_waldir() WHERE length(name) = 24"
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 
 
 def test_an_old_primary_needs_wal_that_the_new_one_has_removed(

@@ -17,7 +17,7 @@ SOON_S = 30
 CONTROLLER = "--as=system:serviceaccount:kube-system:statefulset-controller"
 """Impersonates the controller that deletes pods during a rollout."""
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.switchover, pytest.mark.only_on("kind")]
 
 
 @pytest.mark.parametrize("ordinal", [-1, 0], ids=["last", "first"])

@@ -40,7 +40,7 @@ from e2e.support.refused_logins import RefusedLogins
 from e2e.support.waiting import eventually
 from ha.tests.busy_clients import busy_clients
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.security, pytest.mark.only_on("kind")]
 
 SECRET, OWNER, TWIN, CURRENT = "kube-flask", "shop", "shop_2", "db-shop-current"
 EXPORTER = "exporter"

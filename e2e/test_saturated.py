@@ -12,7 +12,7 @@ SECONDS = 60
 FEW = PgbenchLoad(clients=8, through="direct")
 """The experiment `saturated` itself has many clients, which connect through pgpool."""
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 
 
 def test_a_busy_primary_is_not_failed_over(target: KindTarget, recorded: Recorded) -> None:

@@ -30,7 +30,7 @@ from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 from ha.base.settings import SECRETS
 
-pytestmark = pytest.mark.only_on("kind")
+pytestmark = [pytest.mark.scaling, pytest.mark.only_on("kind")]
 
 WRITERS = load("drain").model_copy(
     update={

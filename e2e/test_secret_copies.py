@@ -15,7 +15,7 @@ from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import primary
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full]
+pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full, pytest.mark.databases]
 
 WEB, TAKEN = "copies-web", "copies-taken"
 WANTED = {

@@ -16,7 +16,7 @@ from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.scaling, pytest.mark.only_on("kind")]
 
 NAMESPACE = "single"
 SETS = ("databases.shop=", "backup.kind=volume")

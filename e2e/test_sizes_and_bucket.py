@@ -19,7 +19,7 @@ from e2e.support.waiting import eventually
 from ha.backup.pgbackrest import store_keys
 from ha.backup.report import backup_status
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.only_on("kind")]
 
 NAMESPACE = "kube-flask-sized"
 INSTANCES = [f"postgres-{ordinal}" for ordinal in range(3)]

@@ -12,7 +12,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 
 DOWNTIME_S = 20
 FLAG = "/tmp/slow-replay"

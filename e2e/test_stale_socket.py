@@ -9,6 +9,8 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
 
+pytestmark = pytest.mark.failover
+
 FORGE_AND_KILL = """
 import os, signal
 lock = "/run/postgresql/.s.PGSQL.5432.lock"

@@ -18,7 +18,7 @@ from e2e.support.upgraded_deployment import DATABASE
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.site, pytest.mark.only_on("kind")]
 
 SWITCH_S, TAKEOVER_S, IDLE_S = 30, 60, 63
 MIN_SWITCHES = 10

@@ -12,7 +12,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_new_primary
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.clients, pytest.mark.only_on("kind")]
 
 POD, NAME = "e2e-publisher", "e2e_orders"
 LOGIN = "host=/tmp port=5432 user=source dbname=postgres"

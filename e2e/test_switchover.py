@@ -40,6 +40,8 @@ from e2e.support.waiting import eventually
 from e2e.support.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
 from e2e.test_postgres_parameters import Apply, apply, parameter_values, rolled_out  # noqa: F401  A fixture.
 
+pytestmark = pytest.mark.switchover
+
 SESSIONS = 200
 MIN_DRAINS = 20
 WAIT_S = 3.0

@@ -12,7 +12,7 @@ SLOW_S = 28
 CHECKPOINTER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
 WRITE = "SELECT pg_logical_emit_message(true, 'test', 'x')"
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.switchover]
 
 
 def test_clients_write_until_a_slow_checkpoint_is_complete(target, kubectl):

@@ -32,6 +32,8 @@ from e2e.support.waiting import eventually
 from e2e.support.writers import Writers, write
 from ha.net import x509
 
+pytestmark = pytest.mark.security
+
 SECRET, NAME = "kube-flask-tls", "pgpool.kube-flask.svc.cluster.local"
 ROLLOUT_S = 420
 SECRET_MOUNTED_S = 120
@@ -271,6 +273,7 @@ def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
 
 
 @pytest.mark.full
+@pytest.mark.endurance
 def test_an_hour_of_ten_minute_certificates_and_a_new_ca_causes_no_errors(
     target: KindTarget, kubectl: Kubectl, apply: Apply, tmp_path: Path, measured: Measured
 ) -> None:

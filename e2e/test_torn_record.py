@@ -21,7 +21,7 @@ MAX_ATTEMPTS = 4
 POLL_S = 0.02
 BEGUN = "SELECT coalesce(pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn() > 1e7, false)"
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.failover]
 
 
 @contextmanager

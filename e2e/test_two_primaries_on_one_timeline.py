@@ -10,7 +10,7 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.platform import primary, wait_new_primary
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 
 
 def test_two_primaries_make_the_same_timeline(target: KindTarget, recorded: Recorded) -> None:

@@ -8,7 +8,7 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.platform import primary, query, wait_reelected
 
-pytestmark = [pytest.mark.full, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 
 
 def test_unreplicated_writes_of_a_reelected_primary_are_not_visible(

@@ -36,7 +36,7 @@ LIGHT_DRAIN = load("drain").slowed(0.05)
 The clients share two cores with every starting pod, and during a switchover each attempt logs in to all instances.
 """
 
-pytestmark = pytest.mark.only_on("kind")
+pytestmark = [pytest.mark.upgrade, pytest.mark.only_on("kind")]
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ from e2e.support.version_images import load_newest
 from e2e.support.waiting import eventually
 from synth.settings.versions import DEFAULT
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.settings]
 
 NAMESPACE = "no-policies"
 PODS = ("postgres-0", "postgres-1", "postgres-2")

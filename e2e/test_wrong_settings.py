@@ -17,7 +17,7 @@ from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
 from e2e.test_rollout import deletion_errors
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.settings]
 
 NAMESPACE, WEB = "wrong-settings", "wrong-settings-web"
 BASE = ("postgres.pods.node_selector.pool=none", "pgpool.pods.node_selector.pool=none", "databases.shop=")
