@@ -59,6 +59,7 @@ FAILPOINTS: Mapping[str, Failpoint] = {
         Failpoint("hold-off", "instance: a switchover does not pause PgBouncer"),
         Failpoint("hold-once", "instance: a switchover pauses PgBouncer once, and aborts what is still open"),
         Failpoint("removal-off", "instance: an unreachable pod stays in its Services"),
+        Failpoint("status-blind", "instance: `ha status` ignores whether clients can log in and commit"),
         Failpoint("move-slow-steps", "instance: delay after each step of a move", 3),
         Failpoint("pooled-logins-go-on", "pooler: PgBouncer opens server connections until it is paused"),
         Failpoint("pooled-loss-unheld", "pooler: PgBouncer is not paused when the primary fails"),

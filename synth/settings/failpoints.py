@@ -56,6 +56,8 @@ class Failpoints:
     """A switchover pauses PgBouncer only once, and transactions that are still open are aborted."""
     removal_off: Flag = False
     """An unreachable pod stays in its Services until Kubernetes notices."""
+    status_blind: Flag = False
+    """`ha status` ignores whether clients can log in and commit."""
     move_slow_steps: Annotated[int, IntRange(0, 3, "seconds")] = 0
     """Delay after each step of a move."""
     pooled_logins_go_on: Flag = False
