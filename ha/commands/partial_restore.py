@@ -30,7 +30,8 @@ from ha.backup.recovered_server import Connect
 from ha.backup.recovery_target import parse_point
 from ha.backup.report import backup_status
 from ha.backup.restore_from_backup import RecoveryTarget, Restoring
-from ha.base.settings import Settings
+from ha.base.pod_guard import EntryPoint, Kind, WrongPod, this_pod
+from ha.base.settings import Settings, SettingsError
 from ha.commands.backup import reader
 from ha.commands.restore import RestoreRefused, find_backups
 from ha.commands.status import collect, primary_among
@@ -42,6 +43,9 @@ __all__ = ["main", "run_step"]
 log = logging.getLogger("ha.restore")
 KEEPALIVE_S = 10.0
 """How often an empty line is written, because proxies in front of the API server close idle streams."""
+ADVICE = "to restore a table or database, run `kube-flask restore`"
+EXPORT = EntryPoint("a restore's scratch pod", Kind.RESTORE_JOB, lambda pod: ADVICE)
+"""The step `export` replaces the data directory. The others are clients of the instance, and run beside its agent."""
 
 
 def _primary(settings: Settings, request: Request) -> None:
@@ -127,13 +131,37 @@ def _keep_alive() -> None:
             print(file=sys.stderr, flush=True)
 
 
+def _admit(arguments: Sequence[str]) -> tuple[Settings, str, Request]:
+    """Parse the arguments, and check that the step may run in this pod. Raises SettingsError."""
+    try:
+        step, text = arguments
+        request = Request(**json.loads(text))
+    except (ValueError, TypeError) as error:
+        raise SettingsError(
+            f"the arguments are not a step and a request of this release; {ADVICE}"
+        ) from error
+    if step not in STEPS:
+        raise SettingsError(f"this release has no step {step!r}; {ADVICE}")
+    pod = this_pod()
+    if step == "export":
+        EXPORT.enter(pod)
+    elif pod.kind is not Kind.INSTANCE:
+        raise WrongPod(f"the step {step} does not run in {pod.kind.value}; {ADVICE}")
+    assert pod.settings
+    return pod.settings, step, request
+
+
 def main(arguments: Sequence[str]) -> int:
     """Run the step that the arguments name."""
-    step, request = arguments
+    try:
+        settings, step, request = _admit(arguments)
+    except SettingsError as error:
+        print(error, file=sys.stderr)
+        return 2
     logging.basicConfig(level=logging.INFO, stream=sys.stderr, format="%(message)s")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     threading.Thread(target=_keep_alive, daemon=True).start()
-    return run_step(Settings.load(), step, Request(**json.loads(request)))
+    return run_step(settings, step, request)
 
 
 if __name__ == "__main__":

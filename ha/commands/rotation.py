@@ -27,7 +27,7 @@ from ha.postgres.repmgr import USER, configured_user, registered_users
 from ha.postgres.sessions.passfile import has_present_passwords
 from ha.postgres.sessions.platform_sessions import HOME
 
-__all__ = ["answer"]
+__all__ = ["answer", "main"]
 
 CONNECT_S = 5
 SECRET_NOT_MOUNTED = "the kubelet has not updated the mounted Secret yet"
@@ -174,8 +174,22 @@ REQUESTS: Mapping[str, Callable[..., str]] = {
     one.__name__: one for one in (answers, settle, *INSTANCE_REQUESTS, *POOLER_REQUESTS)
 }
 
-if __name__ == "__main__":
+
+def main() -> int:
+    """Answer the request on standard input. It runs beside the agent, so it does not take the pod's lock."""
     try:
-        print(answer(Settings.load(), json.load(sys.stdin)))
+        request = None if sys.stdin.isatty() else json.load(sys.stdin)
+    except ValueError:
+        request = None
+    if not isinstance(request, dict) or "do" not in request:
+        print("ha.commands.rotation: standard input has no request; run `kube-flask rotate`", file=sys.stderr)
+        return 2
+    try:
+        print(answer(Settings.load(), request))
     except SettingsError as refusal:
         print(refusal)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from ha.base.names import named
 from ha.base.periodic import PeriodicTask
+from ha.base.pod_guard import POOLER_RUN
 from ha.base.process import Reaper, on_termination
 from ha.base.settings import Settings
 from ha.base.terminations import Reason
@@ -36,7 +37,7 @@ __all__ = ["Agent", "main"]
 
 log = logging.getLogger("ha.pool")
 
-RUN = Path("/run/pgpool")
+RUN = POOLER_RUN
 POLL_S = 0.1
 """The minimum pause between two rounds, and the interval at which pgpool is asked to fork missing children."""
 REQUEST_CHILDREN_S = 3.0

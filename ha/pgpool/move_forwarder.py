@@ -14,6 +14,7 @@ import sys
 from contextlib import ExitStack, suppress
 from functools import partial
 
+from ha.base.pod_guard import EntryPoint, Kind
 from ha.pgpool.move_relay import CLOSED, FORWARDED, Stream, listen, open_stream, pipe, retried
 
 __all__ = ["forward"]
@@ -22,6 +23,9 @@ log = logging.getLogger("ha.forwarder")
 CHECK_S = 2.0
 PATIENCE_S = 20.0
 """The port closes when no relay has had a server for this long. A switch holds sessions for less."""
+ENTRY_POINT = EntryPoint(
+    "a move's forwarder", Kind.OTHER, lambda pod: f"to see the move, run `{pod.ha_command(['move'])}`"
+)
 
 
 async def _open_session(host: str, port: int, cleanup: ExitStack) -> Stream | None:
@@ -61,6 +65,7 @@ async def forward(own_port: int, host: str, port: int) -> None:
 
 
 if __name__ == "__main__":
+    ENTRY_POINT.enter_or_exit("ha.pgpool.move_forwarder")
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s", stream=sys.stdout)
     # As PID 1, this process would ignore the signal.
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))

@@ -3,6 +3,7 @@
 The target server stands in for pgpool.
 """
 
+import os
 import socket
 import subprocess
 import sys
@@ -10,6 +11,7 @@ import threading
 import time
 from contextlib import closing, contextmanager
 from dataclasses import replace
+from tempfile import TemporaryDirectory
 
 import psycopg2
 import pytest
@@ -57,8 +59,12 @@ def old_service(move, relay, monkeypatch):
 
     monkeypatch.setattr(move.poolers, "update", follow)
     move.source.sql(LEDGER)
+    # The forwarder locks TMPDIR, which is its own in a pod.
     command = [sys.executable, "-m", "ha.pgpool.move_forwarder", str(port), "127.0.0.1", str(relay_port)]
-    with subprocess.Popen(command) as forwarder:
+    with (
+        TemporaryDirectory() as own,
+        subprocess.Popen(command, env={**os.environ, "TMPDIR": own}) as forwarder,
+    ):
         yield port
         forwarder.terminate()
 
