@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -13,8 +12,8 @@ from pathlib import Path
 
 import psycopg2
 import psycopg2.extensions
-import pytest
 
+from ha.tests.image_programs import newest_image
 from ha.tests.local_postgres import Postgres
 
 START_S, LIFETIME_S = 120, 900
@@ -47,13 +46,7 @@ def _docker(*arguments: str) -> str:
 @contextmanager
 def image_postgres() -> Iterator[Postgres]:
     """Run a server from the newest image of the default major version, or skip the test if there is none."""
-    tags = (
-        _docker("images", "--format={{.Tag}}", "kube-flask/postgres").split()
-        if shutil.which("docker")
-        else []
-    )
-    if not (tag := next((one for one in tags if "-pg" not in one and one != "<none>"), "")):
-        pytest.skip("there is no image kube-flask/postgres; run `make images`")
+    image = newest_image("postgres")
     password = secrets.token_hex(16)
     options = (
         "--detach",
@@ -63,7 +56,7 @@ def image_postgres() -> Iterator[Postgres]:
         "--publish=127.0.0.1::5432",
         "--entrypoint=bash",
     )
-    container = _docker("run", *options, f"kube-flask/postgres:{tag}", "-ec", SCRIPT, password)
+    container = _docker("run", *options, image, "-ec", SCRIPT, password)
     try:
         found = InContainer(Path(), int(_docker("port", container, "5432").rpartition(":")[2]), password)
         deadline = time.monotonic() + START_S

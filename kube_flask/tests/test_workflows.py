@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import subprocess
@@ -11,6 +12,9 @@ from typing import Any
 import pytest
 import yaml
 
+from cluster.settings import Settings, cache_dir
+from e2e.support.conda_programs import conda_programs
+
 FOLDER = Path(__file__).parents[2] / ".github" / "workflows"
 WORKFLOWS: dict[str, Any] = {path.name: yaml.safe_load(path.read_text()) for path in FOLDER.glob("*.yml")}
 STEPS = [step for flow in WORKFLOWS.values() for job in flow["jobs"].values() for step in job["steps"]]
@@ -18,10 +22,14 @@ WRITES = ("publish.sh images", "gh release create")
 """The commands that need the workflow's GitHub token."""
 
 
-@pytest.mark.skipif(not shutil.which("actionlint"), reason="install actionlint, for example from conda-forge")
+@pytest.mark.full
 def test_actionlint_finds_nothing() -> None:
+    settings = Settings(root=FOLDER.parents[1], cache=cache_dir(os.environ))
+    program = (
+        shutil.which("actionlint") or conda_programs(settings, "actionlint", "actionlint") / "actionlint"
+    )
     files = [str(FOLDER / name) for name in WORKFLOWS]
-    done = subprocess.run(["actionlint", *files], capture_output=True, text=True, check=False)
+    done = subprocess.run([program, *files], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (0, "")
 
 

@@ -1,7 +1,6 @@
 """Clone with real servers while the primary has a corrupt page."""
 
 import os
-import shutil
 import signal
 import subprocess
 import tempfile
@@ -21,13 +20,20 @@ from ha.corruption.tests.test_repair_decision import EPOCH, P0, P1, P2, cluster
 from ha.corruption.verify_copy import invalid_files
 from ha.postgres.cloning import clone, clone_replay, private_server, source_queries
 from ha.postgres.data_directory import Volume
+from ha.tests.image_programs import image_program
 from ha.tests.local_cluster import CONFIG, USER, Postgres
 from ha.tests.local_postgres import BINARIES
 from ha.tests.waiting import until
 
 pytestmark = pytest.mark.full
-NEEDS_PGBACKREST = pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")
 LINEAGE = "20260101-000000-abcd"
+
+
+@pytest.fixture
+def backup_program(source, monkeypatch):
+    """Put pgBackRest on PATH if the test needs it. Request it before `servers`, whose user cannot run Docker."""
+    if source == BACKUP:
+        monkeypatch.setenv("PATH", str(image_program("postgres", "pgbackrest").parent), prepend=os.pathsep)
 
 
 @pytest.fixture
@@ -145,11 +151,12 @@ def test_an_intact_copy_of_the_primary_is_not_replayed(servers, settings, monkey
     ("source", "damage"),
     [
         *((P2, damage) for damage in DAMAGES),
-        pytest.param(BACKUP, "header", marks=NEEDS_PGBACKREST),
+        (BACKUP, "header"),
         (None, "middle"),
         (None, "zeroes"),
     ],
 )
+@pytest.mark.usefixtures("backup_program")
 def test_a_clone_falls_back_and_has_every_write_of_the_primary(
     servers, settings, monkeypatch, source, damage
 ):

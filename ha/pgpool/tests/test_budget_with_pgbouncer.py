@@ -1,7 +1,6 @@
 """Connection budgets and password lookups, with a real PgBouncer in front of a real PostgreSQL."""
 
 import os
-import shutil
 import socket
 import subprocess
 import tempfile
@@ -23,10 +22,10 @@ from ha.pgpool import pgbouncer_process
 from ha.pgpool.pgbouncer_process import Pgbouncer
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.tests.busy_clients import busy_clients
+from ha.tests.image_programs import image_program
 from ha.tests.local_postgres import free_port, local_postgres, rows
 
-BINARY = shutil.which("pgbouncer")
-pytestmark = [pytest.mark.full, pytest.mark.skipif(not BINARY, reason="PgBouncer 1.24 is not on PATH")]
+pytestmark = pytest.mark.full
 HERE, ODD = "127.0.0.1", 'a "b";\n%s ż'
 TENANTS = [f"tenant{number}" for number in range(8)]
 TOTAL = 30
@@ -100,7 +99,7 @@ class Pooler(Pgbouncer):
 def pooler_for(server, monkeypatch):
     fill = pgbouncer_process.fill
     monkeypatch.setattr(pgbouncer_process, "fill", lambda *a, **k: fill(*a, **k) + "admin_users = monitor\n")
-    monkeypatch.setattr(pgbouncer_process, "PGBOUNCER", BINARY)
+    monkeypatch.setattr(pgbouncer_process, "PGBOUNCER", str(image_program("pgpool", "pgbouncer")))
     monkeypatch.setattr(pgbouncer_process.resource, "prlimit", lambda *_: None)
     port = free_port()
     settings = replace(
