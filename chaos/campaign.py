@@ -27,7 +27,7 @@ MAX_CONSECUTIVE_INVALID = 3
 """Give up after this many consecutive invalid runs: the machine is too busy, or a fault cannot be healed."""
 EXCUSABLE = {
     *("promotion", "failover", "removal", "ended-session", "bulk-load", "write-gap", "read-gap"),
-    *("recovery", "redundancy", "budget", "eviction"),
+    *("recovery", "redundancy", "budget", "eviction", "false-healthy"),
 }
 """Findings that a busy machine can cause. Any other counts as a failure even in an invalid run."""
 

@@ -223,6 +223,19 @@ class Health:
 
 
 @dataclass(frozen=True, slots=True)
+class Status:
+    """The verdict of `ha status --json` in an instance's pod. If the command gave none, `error` says why."""
+
+    pod: str
+    at: float
+    """When the command was started. It ended `took` seconds later."""
+    took: float
+    healthy: bool = False
+    why: tuple[str, ...] = ()
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Present:
     """One chunk of the values that an instance stores after the last heal, unordered and with any duplicates.
 
@@ -249,6 +262,7 @@ Event = (
     | Machine
     | Health
     | Present
+    | Status
 )
 
 NAMES: dict[type[Event], str] = {cls: cls.__name__.lower() for cls in get_args(Event)}

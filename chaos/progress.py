@@ -15,7 +15,7 @@ from rich.table import Table
 from rich.text import Text
 
 from chaos.checkers.verdict import Verdict
-from chaos.events import Decision, Event, Eviction, FaultMark, Health, Run, Sample
+from chaos.events import Decision, Event, Eviction, FaultMark, Health, Run, Sample, Status
 from chaos.history import stream
 from cluster.signals import signals_deferred
 from kube_flask.typed import typed
@@ -194,6 +194,9 @@ def _changes(events: Iterable[Event]) -> Iterator[tuple[float, str, Event]]:
             case Health() if event.troubles != troubles:
                 troubles = event.troubles
                 yield event.at, "; ".join(troubles) or "healthy", event
+            case Status():
+                verdict = "healthy" if event.healthy else event.error or "; ".join(event.why)
+                yield event.at, f"`ha status` in {event.pod}: {verdict}", event
             case Sample() if event.role != roles.get(event.member):
                 if event.member in roles:
                     yield event.at, f"{event.member} is {event.role} {event.error}".rstrip(), event

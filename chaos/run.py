@@ -175,6 +175,9 @@ def recording(
         for observer in target.observers():
             watch.start(observer)
         load = clients.enter_context(load_into(history))
+        if status := target.status_observer(begun.members, load):
+            # It polls the clients, so it must stop before they do.
+            clients.callback(watch.end, watch.start(status))
         faults = Faults(target, run, history, watch, progress)
         live = Recording(target, run, history, load, faults, watch, progress)
         try:

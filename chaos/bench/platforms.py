@@ -220,6 +220,9 @@ class Patroni(Platform):
     def forget(self) -> None:
         """Do nothing: the rows are deleted with Patroni's namespace."""
 
+    def status_observer(self, members: Sequence[str], load: Load) -> None:
+        """Return no observer, because Patroni has no `ha status`."""
+
     def container(self, member: str) -> Place:
         raise TargetError(f"No recorder can run in {member}, which is not an instance of kube-flask.")
 

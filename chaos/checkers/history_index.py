@@ -25,6 +25,7 @@ from chaos.events import (
     Read,
     Run,
     Sample,
+    Status,
 )
 
 NOBODY = Run("", "unknown", "unknown", (), 0, "unknown", "", 0.0)
@@ -36,6 +37,8 @@ ENDS = ("ha.node WARNING: decision step down: ", "ha.watchdog WARNING: decision 
 REMOVAL = " leaves its Services, because "
 ELECTION = ": decision stand "
 """Part of the line that an agent logs when it starts an election."""
+STATUS_OBSERVED = "`ha status` is recorded while clients fail"
+"""The line with which the status observer starts. Older histories, and those of other platforms, do not have it."""
 
 
 @dataclass
@@ -74,7 +77,7 @@ class HistoryIndex:
                 self._add_rows(event)
             elif (
                 not isinstance(event, Decision)
-                or event.text.startswith((PHASES, *ENDS))
+                or event.text.startswith((PHASES, *ENDS, STATUS_OBSERVED))
                 or ELECTION in event.text
                 or REMOVAL in event.text
             ):
@@ -93,6 +96,8 @@ class HistoryIndex:
         self.evictions: list[Eviction] = in_time(Eviction)
         self.pools: list[PoolView] = in_time(PoolView)
         self.healths: list[Health] = in_time(Health)
+        self.statuses: list[Status] = in_time(Status)
+        self.has_status_observer = any(line.text == STATUS_OBSERVED for line in others[Decision])
         self.phases = [line for line in in_time(Decision) if line.text.startswith(PHASES)]
         """The log lines in which new primaries reported their failovers."""
         self.ends = [line for line in in_time(Decision) if line.text.startswith(ENDS)]

@@ -9,7 +9,7 @@ import gc
 import math
 from collections.abc import Callable, Iterable, Iterator
 
-from chaos.checkers import acknowledged, authority, budget, disruption, gaps, recovery
+from chaos.checkers import acknowledged, authority, budget, disruption, gaps, recovery, status
 from chaos.checkers.history_index import HistoryIndex, injections, kind_of, last_mark
 from chaos.checkers.verdict import CHECKERS, Finding, Verdict
 from chaos.deadlines import DEADLINES
@@ -34,6 +34,7 @@ PLAIN: tuple[Callable[[HistoryIndex], list[Finding]], ...] = (
     budget.budget,
     budget.eviction,
     gaps.health,
+    status.false_healthy,
 )
 MEASURING: tuple[Callable[[HistoryIndex], tuple[list[Finding], dict[str, float]]], ...] = (
     authority.deposed_answer,
@@ -76,7 +77,7 @@ def judge(events: Iterable[Event]) -> Verdict:
 def invalid_because(history: HistoryIndex, figures: dict[str, float]) -> list[str]:
     """Return the reasons why the run proves nothing. An empty list means that it is valid."""
     looked = [*_unknown_run(history), *_unread(history), *_unserved(history), *_unseen(history)]
-    return [*looked, *_disturbed(history, figures)]
+    return [*looked, *status.unsampled(history), *_disturbed(history, figures)]
 
 
 def _unknown_run(history: HistoryIndex) -> Iterator[str]:

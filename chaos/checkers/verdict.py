@@ -31,6 +31,7 @@ CHECKERS = (
     "eviction",
     "convergence",
     "health",
+    "false-healthy",
 )
 """The names of all checkers, in the order in which their findings are shown."""
 RESTORED = "restored"

@@ -22,9 +22,10 @@ from chaos.faults.kinds import KINDS, TODO_POD_LOST, FaultKind
 from chaos.kube import MANAGER, Kube, KubeError
 from chaos.observers.kubernetes import LOGS_S, Budgets, Decisions
 from chaos.observers.on_node import NodeRecorder, Place
+from chaos.observers.status import StatusObserver
 from chaos.targets.clients import HTTP, SUMMARIES, Role
 from chaos.targets.health import APPLICATION, WORKLOADS, Server
-from chaos.targets.target import Fault, Observer, Recorder, Target, TargetError, TargetFacts
+from chaos.targets.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
 from synth.settings import RELEASE
 
 VERSION_LABEL = "app.kubernetes.io/version"
@@ -105,6 +106,9 @@ class KubernetesTarget(Target, ABC):
     def observers(self) -> Sequence[Observer]:
         kube = self.control.kube
         return [Budgets(kube, self.control.evictions), Decisions(kube, self.logs_every_s)]
+
+    def status_observer(self, members: Sequence[str], load: Load) -> Observer | None:
+        return StatusObserver(members, self.container, load)
 
     def on_node(self, member: str, run: str) -> Recorder:
         """Return a recorder that runs in the instance's container, and so keeps working during a partition."""

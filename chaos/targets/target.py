@@ -143,6 +143,10 @@ class Target(AbstractContextManager["Target"], Protocol):
     def observers(self) -> Sequence[Observer]:
         """Return the observers that run for the whole experiment."""
 
+    def status_observer(self, members: Sequence[str], load: Load) -> Observer | None:
+        """Return an observer that records `ha status` while these clients fail, if the target has that command."""
+        return None
+
     def on_node(self, member: str, run: str) -> Recorder:
         """Return a recorder that samples an instance from its own node, and writes to it on an open connection."""
 

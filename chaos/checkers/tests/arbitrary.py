@@ -18,6 +18,7 @@ from chaos.events import (
     Read,
     Run,
     Sample,
+    Status,
 )
 
 MEMBERS = ("a", "b", "c")
@@ -90,6 +91,17 @@ def part(rng: Random) -> Present:
     return Present(member, of, 20.0, values, last=rng.random() < 0.8)
 
 
+def late_attempt(rng: Random) -> Operation:
+    """Return an attempt from a longer time than the others, so that outages of 15 s occur."""
+    workload, sent = rng.choice(("late", "late", "late-session")), float(rng.randint(0, 50))
+    completed, value = sent + rng.choice((0, 5, 6, 25)), f"late{rng.random()}"
+    return Operation(workload, value, sent, sent, completed, rng.choice(("ok", "fail", "fail", "unknown")))
+
+
+def status(rng: Random) -> Status:
+    return Status("a", float(rng.randint(12, 50)), float(rng.randint(0, 3)), healthy=rng.random() < 0.8)
+
+
 SAID = (
     "ha.node WARNING: decision step down: nobody hears it; immediate stop",
     "ha.watchdog WARNING: decision end primary: its agent hangs; SIGQUIT to postmaster 7",
@@ -112,6 +124,8 @@ SOME: dict[str, tuple[int, Callable[[Random], Event]]] = {
     ),
     "decisions": (2, lambda rng: Decision("a", when(rng), rng.choice(SAID))),
     "machines": (1, lambda rng: Machine(when(rng), 0.5, 0.0)),
+    "late attempts": (6, late_attempt),
+    "statuses": (6, status),
 }
 SIZES = {name: most for name, (most, _) in SOME.items()} | {"operations": len(VALUES), "samples": 10}
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sized
 from typing import Any
 
-from chaos.checkers import acknowledged, authority, budget, disruption, gaps, recovery
+from chaos.checkers import acknowledged, authority, budget, disruption, gaps, recovery, status
 from chaos.checkers.history_index import HistoryIndex
 from chaos.checkers.tests import reference as slow
 from chaos.checkers.tests import reference_time as slow_time
@@ -36,6 +36,7 @@ FAST: dict[str, Callable[[Any], Any]] = {
     "eviction": lambda history: budget.eviction(history),
     "convergence": lambda history: acknowledged.convergence(history),
     "health": lambda history: gaps.health(history),
+    "false-healthy": lambda history: status.false_healthy(history),
 }
 SLOW: dict[str, Callable[[Events], Any]] = {
     "lost": slow.lost,
@@ -59,6 +60,7 @@ SLOW: dict[str, Callable[[Events], Any]] = {
     "eviction": slow.eviction,
     "convergence": slow.convergence,
     "health": slow.health,
+    "false-healthy": slow_time.false_healthy,
 }
 
 

@@ -18,6 +18,7 @@ from chaos.events import (
     Read,
     Run,
     Sample,
+    Status,
 )
 
 __all__ = ["PLANTS"]
@@ -255,3 +256,14 @@ def one_member_has_a_row_more(rng: Random, events: Events) -> None:
 @found_by("health")
 def it_does_not_get_well(rng: Random, events: Events) -> None:
     events.append(Health(events[-1].at, ("postgres-1 is not streaming",)))  # type: ignore[union-attr]
+
+
+@found_by("false-healthy")
+def the_status_is_healthy_while_one_port_refuses_logins(rng: Random, events: Events) -> None:
+    begin = of(events, Run)[0].at - 30
+    events += [Operation("pooled", f"no{at}", *[begin + at] * 3, "fail") for at in range(25)]
+    events.append(Status(rng.choice(MEMBERS), begin + 17, 1.0, healthy=True))
+    for done in (begin + 30, of(events, Health)[-1].at):
+        events.append(Operation("pooled", f"yes{done}", done, done, done, "ok"))
+        store(events, f"yes{done}", *MEMBERS)
+    bound(events, **{"write_gap.pooled": 100})

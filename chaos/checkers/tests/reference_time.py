@@ -8,7 +8,7 @@ import math
 from collections.abc import Sequence
 
 from chaos.checkers.tests.reference import Events, in_time, present, rows, run_of, table
-from chaos.events import Decision, FaultMark, Operation, Read, Sample
+from chaos.events import Decision, FaultMark, Operation, Read, Sample, Status
 
 Reign = tuple[tuple[int, int], str, float]
 
@@ -264,3 +264,35 @@ def silences(events: Events, attempts: Sequence[Operation | Read]) -> list[tuple
     elif end > acks[-1] and end > begin:
         found.append((acks[-1], end))
     return found
+
+
+def false_healthy(events: Events) -> list[Status]:
+    sql = [
+        e
+        for e in events
+        if isinstance(e, Operation | Read) and "@" not in e.workload and table(e.workload) == "ledger"
+    ]
+    logins = {e.workload for e in sql if e.workload.split("-")[-1] not in ("session", "patient")}
+    groups = [[e for e in sql if e.workload == name] for name in logins] or [sql]
+
+    def fails_throughout(group: Sequence[Operation | Read], since: float, until: float) -> bool:
+        successes = [e.completed for e in group if e.outcome == "ok"]
+        before = max((at for at in successes if at <= since), default=-math.inf)
+        after = min((at for at in successes if at > since), default=math.inf)
+        starts, evidence = [], []
+        for e in group:
+            hung = e.completed - e.sent > 5
+            if before <= e.sent < after and (hung or e.outcome != "ok"):
+                starts.append(e.sent)
+                evidence.append(min(e.completed, after) if hung else e.sent)
+        if not starts or min(starts) > since or max(evidence) < until:
+            return False
+        return not any("control-plane" in mark.on for mark in present(events, min(starts), max(evidence)))
+
+    return [
+        e
+        for e in events
+        if isinstance(e, Status)
+        and e.healthy
+        and any(fails_throughout(group, e.at - 15, e.at + e.took + 3) for group in groups)
+    ]

@@ -1,0 +1,126 @@
+"""The status observer runs its command only while clients fail. Here each "container" is a local shell."""
+
+import itertools
+import os
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from chaos.checkers.history_index import HistoryIndex
+from chaos.history import History, read
+from chaos.kube import KubeError
+from chaos.observers import status
+from chaos.observers.status import StatusObserver
+from chaos.observers.watch import Watch
+from chaos.targets.target import wait_until
+
+HEALTHY = """echo '{"healthy": true, "why": []}'"""
+UNHEALTHY = """echo '{"healthy": false, "why": ["no instance is primary"]}'; exit 1"""
+
+
+@pytest.fixture(autouse=True)
+def _hurried(monkeypatch):
+    for name, seconds in {"POLL_S": 0.005, "FAILING_S": 0.05, "PAUSE_S": 0.01}.items():
+        monkeypatch.setattr(status, name, seconds)
+
+
+class Clients:
+    """The counts of all workloads rise with every poll, except those of `failing`."""
+
+    rates = dict.fromkeys(("pgpool", "direct-patient", "todos", "probe@a"), 1.0)
+
+    def __init__(self, *failing):
+        self.failing, self.polls = failing, 0
+
+    def counts(self):
+        self.polls += 1
+        return {name: 7 if name in self.failing else self.polls for name in self.rates}
+
+
+@pytest.fixture
+def pods(tmp_path):
+    """Return a factory for containers, in each of which `ha` is the given script."""
+
+    def make(**scripts):
+        for name, script in scripts.items():
+            (tmp_path / name).mkdir()
+            (tmp_path / name / "ha").write_text(
+                f'#!/bin/sh\n[ "$*" = "status --json" ] || exit 2\n{script}\n'
+            )
+            (tmp_path / name / "ha").chmod(0o755)
+        return SimpleNamespace(
+            members=list(scripts),
+            container=lambda name: lambda argv: ["env", f"PATH={tmp_path / name}:{os.defpath}", *argv],
+        )
+
+    return make
+
+
+@pytest.fixture
+def observed(tmp_path):
+    """Return a function that runs the observer until `done` accepts the history."""
+
+    def run(pods, clients, done):
+        path = tmp_path / "history.jsonl"
+        with History(path) as history, Watch(history) as watch:
+            watch.start(StatusObserver(pods.members, pods.container, clients))
+            assert wait_until(lambda: done(HistoryIndex(read(path))), 20, every_s=0.01), watch.troubles
+        assert watch.troubles == []
+        return HistoryIndex(read(path))
+
+    return run
+
+
+def has(number):
+    return lambda history: len(history.statuses) >= number
+
+
+def test_nothing_is_requested_while_sql_clients_succeed(pods, observed):
+    clients = Clients("todos", "probe@a")
+    history = observed(pods(a=HEALTHY), clients, lambda _: clients.polls > 30)
+    assert history.has_status_observer
+    assert history.statuses == []
+
+
+@pytest.mark.parametrize("failing", ["pgpool", "direct-patient"])
+def test_each_pod_is_asked_in_turn_once_a_workload_has_failed_for_long(pods, observed, failing):
+    began = time.monotonic()
+    first, second, third = observed(pods(a=HEALTHY, b=UNHEALTHY), Clients(failing), has(3)).statuses[:3]
+    assert (first.pod, first.healthy, first.why, first.error) == ("a", True, (), "")
+    assert (second.pod, second.healthy, second.why, second.error) == (
+        "b",
+        False,
+        ("no instance is primary",),
+        "",
+    )
+    assert third.pod == "a"
+    assert first.at >= began + status.FAILING_S
+    assert second.at >= first.at + first.took + status.PAUSE_S
+
+
+def test_the_next_pod_is_asked_at_once_if_one_gives_no_verdict(pods, observed, monkeypatch):
+    monkeypatch.setattr(status, "PAUSE_S", 100)
+    some = pods(a="echo no such container >&2", b="echo '[]'", c=UNHEALTHY, d=HEALTHY)
+    found = observed(some, Clients("pgpool"), has(3)).statuses
+    assert [(one.pod, one.error) for one in found] == [("a", "no such container"), ("b", "[]"), ("c", "")]
+
+
+def test_a_command_that_hangs_is_given_up(pods, observed, monkeypatch):
+    monkeypatch.setattr(status, "TIMEOUT_S", 0.05)
+    first = observed(pods(a="exec sleep 1"), Clients("pgpool"), has(1)).statuses[0]
+    assert (first.healthy, first.error) == (False, "no answer within 0.05 s")
+
+
+def test_known_containers_are_used_while_the_api_server_is_down(pods, observed):
+    some, calls = pods(a=HEALTHY, b=HEALTHY), itertools.count()
+    container = some.container
+
+    def only_once(name):
+        if next(calls):
+            raise KubeError("the API server did not answer")
+        return container(name)
+
+    some.container = only_once
+    found = observed(some, Clients("pgpool"), has(2)).statuses[:2]
+    assert [(one.pod, one.error) for one in found] == [("a", ""), ("b", "its container was not found")]
