@@ -19,6 +19,7 @@ from cluster.kind import down, status, up_steps
 from cluster.offline import sources
 from cluster.operations import grow_volumes, installation, partial_restore, restore_names, rotate_passwords
 from cluster.operations import status as any_cluster
+from cluster.operations.restore_test import RestoreTest
 from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, exclusive_lock, for_preset
 from cluster.shell import Shell, StepFailed
 from cluster.sites import command as sites
@@ -49,7 +50,7 @@ def parser(program: str = "python -m cluster") -> argparse.ArgumentParser:
     _define_rotate(commands.add_parser("rotate", help="rotate passwords and tokens online, on any cluster"))
     _define_restore(
         commands.add_parser(
-            "restore", help="restore one table or database beside the live data, on any cluster"
+            "restore", help="restore one table or database beside the live data, or test the backups"
         )
     )
     sites.define(
@@ -178,8 +179,10 @@ def _define_rotate(command: argparse.ArgumentParser) -> None:
 def _define_restore(command: argparse.ArgumentParser) -> None:
     command.description = (
         "Restore a backup in a scratch pod, and load one table into a new schema, or one database under a new name. "
-        "Nothing is overwritten. To roll the whole cluster back instead, run `ha restore` in a PostgreSQL pod."
+        "Nothing is overwritten. To roll the whole cluster back instead, run `ha restore` in a PostgreSQL pod. "
+        "With --test, restore the latest state in a scratch pod, check every table, and exit with 1 if that fails."
     )
+    command.set_defaults(usage_error=command.error)
     what = command.add_mutually_exclusive_group(required=True)
     what.add_argument(
         "--table",
@@ -187,11 +190,12 @@ def _define_restore(command: argparse.ArgumentParser) -> None:
         help="the table, such as shop.orders; names keep their case, and one with a dot needs double quotes",
     )
     what.add_argument("--database", metavar="NAME", help="the database")
+    what.add_argument("--test", action="store_true", help="run a restore test now, and wait for its result")
     command.add_argument(
         "--at",
-        required=True,
         metavar="TARGET",
-        help="the recovery target: a time (UTC unless it has a zone), the name of a restore point, or latest",
+        help="the recovery target, required without --test: a time (UTC unless it has a zone), "
+        "the name of a restore point, or latest",
     )
     command.add_argument(
         "--as",
@@ -348,8 +352,15 @@ def _run(args: argparse.Namespace, console: Console) -> int:
 
 
 def _restore(args: argparse.Namespace, settings: Settings, target: dict[str, Any], console: Console) -> int:
-    names = restore_names.names(args.table, args.database, args.new_name, datetime.now(UTC))
     logs = settings.logs / "restore"
+    if args.test:
+        if args.at is not None or args.new_name is not None or args.lineage or args.allow_publication:
+            args.usage_error("--test does not go with --at, --as, --lineage or --allow-publication")
+        found = installation.find(Shell(logs / "preflight.log"), settings, **target)
+        return RestoreTest(found, console, logs / "test.log").run()
+    if args.at is None:
+        args.usage_error("the following arguments are required: --at")
+    names = restore_names.names(args.table, args.database, args.new_name, datetime.now(UTC))
     found = installation.find(Shell(logs / "preflight.log"), settings, **target)
     request: dict[str, Any] = {**names, "at": args.at, "lineage": args.lineage}
     # Pods of an earlier release do not know this key.

@@ -40,7 +40,7 @@ def parser() -> argparse.ArgumentParser:
     add("down", CLUSTER, "delete the cluster that `up` created")
     add("grow", CLUSTER, "enlarge the PostgreSQL volumes online, on any cluster")
     add("rotate", CLUSTER, "rotate passwords and tokens online, on any cluster")
-    add("restore", CLUSTER, "restore one table or database beside the live data, on any cluster")
+    add("restore", CLUSTER, "restore one table or database beside the live data, or test the backups")
     add("site", CLUSTER, "show the active and the standby site, switch between them, or take over")
     add("synth", SYNTH, "generate the Kubernetes manifests in dist/, or a Helm chart")
     add("images", CLUSTER, "build and push the images that the manifests use")

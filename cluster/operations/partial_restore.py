@@ -26,7 +26,7 @@ from cluster.signals import interrupted_by_signals, signals_deferred, signals_ig
 from cluster.steps import duration
 from cluster.waiting import attempts
 
-__all__ = ["PartialRestore", "next_steps", "scratch_job"]
+__all__ = ["LIFETIME_S", "START_S", "TEMPLATE", "PartialRestore", "next_steps", "scratch_job", "why_pending"]
 
 HELPER = "ha.commands.partial_restore"
 PYTHON = "/opt/kube-flask/bin/python3"
@@ -182,7 +182,7 @@ class PartialRestore:
             for pod in json.loads(listed)["items"]:
                 if pod["status"].get("phase") == "Running":
                     return str(pod["metadata"]["name"])
-                why = _why_pending(pod["status"])
+                why = why_pending(pod["status"])
         raise StepFailed(
             f"the scratch pod did not start in {START_S / 60:.0f} min: {why}",
             f"kubectl -n {self._installation.namespace} get events",
@@ -237,7 +237,8 @@ class PartialRestore:
         self._console.print(text, markup=False, emoji=False, soft_wrap=True)
 
 
-def _why_pending(status: Mapping[str, Any]) -> str:
+def why_pending(status: Mapping[str, Any]) -> str:
+    """Return why a pod with this status has not started."""
     waiting = [one["state"].get("waiting", {}) for one in status.get("containerStatuses", ())]
     reasons = (one.get("message") or one.get("reason") for one in (*waiting, *status.get("conditions", ())))
     return str(next(filter(None, reasons), status.get("phase", "Pending")))

@@ -1,6 +1,7 @@
-"""`ha prove`, the restore test: restore the latest state into a separate directory and check it with pg_amcheck.
+"""`ha prove`, the restore test: restore the latest state into a scratch volume and check it with pg_amcheck.
 
-A weekly Job runs it, because only a restore shows that a backup works. A success is reported to the primary.
+It is the entry point of a weekly Job, and of `kube-flask restore --test`. Only a restore shows that a backup works.
+A success is reported to the primary.
 """
 
 from __future__ import annotations
@@ -51,6 +52,7 @@ class RestoreTest:
 
     def check(self, folder: Path, connect: Connect) -> None:
         """Read every table and index. Raises CommandFailed when one is damaged, and psycopg2.Error."""
+        log.info("checking every table and index with pg_amcheck")
         _secure_amcheck(connect)
         where = ["--host", str(folder), "--port", str(self._settings.port), "--username", "postgres"]
         command = ["pg_amcheck", *where, "--all", "--install-missing", "--heapallindexed"]
@@ -87,6 +89,7 @@ def main(settings: Settings) -> int:
     settings.secrets.require("read_token", "peer_token")
     nodes = [dict(node) for node in collect(settings).nodes]
     if phase(nodes) == "standby":
+        # `kube-flask restore --test` looks for these words (cluster/operations/restore_test.py).
         log.info("this is a standby site; the active site runs the restore test")
         return 0
     primary = primary_among(nodes)
