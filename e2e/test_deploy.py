@@ -1,5 +1,6 @@
-"""`kubectl apply` is idempotent, and everything that it creates becomes ready."""
+"""`kubectl apply` and `kube-flask deploy` change only what differs, and all that they create becomes ready."""
 
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -7,9 +8,11 @@ from typing import Any
 import pytest
 import yaml
 
+from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster.deploy import APPLY
-from cluster.manifests import folder
+from cluster.images import builder
+from cluster.manifests import PREFIX, folder
 from cluster.settings import Settings
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import wait_healthy
@@ -86,6 +89,38 @@ def test_applying_again_changes_nothing_and_keeps_the_secret(
         kubectl(*APPLY[settings.preset], f"--filename={folder(settings)}")
     wait_healthy(target)
     assert versions(kubectl, folder(settings)) == before
+
+
+def kube_flask_deploy(settings: Settings, cwd: Path) -> subprocess.CompletedProcess[str]:
+    """Run `kube-flask deploy` with the settings and the images that `make up` has deployed."""
+    tags = [f"--set=images.tag.{image}={tag}" for image, tag in builder.loaded_tags(settings).items()]
+    files = [f"--settings={file}" for file in settings.files]
+    command = [
+        *(settings.root / ".venv" / "bin" / "kube-flask", "deploy", "--no-build"),
+        *(f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"),
+        *(f"--preset={settings.preset}", *files, *tags, f"--set=images.registry={PREFIX}", *settings.synth),
+    ]
+    return subprocess.run(
+        command, cwd=cwd, capture_output=True, text=True, timeout=DEADLINES.healthy, check=False
+    )
+
+
+@pytest.mark.only_on("kind")
+def test_kube_flask_deploy_creates_a_missing_object_and_changes_nothing_else(
+    settings: Settings, kubectl: Kubectl, tmp_path: Path
+) -> None:
+    missing = "PodDisruptionBudget/todo"
+    before = versions(kubectl, folder(settings))
+    kubectl("delete", missing)
+    try:
+        done = kube_flask_deploy(settings, tmp_path)
+        assert done.returncode == 0, done.stdout + done.stderr
+        after = versions(kubectl, tmp_path / "dist")
+    finally:
+        kubectl(*APPLY[settings.preset], f"--filename={folder(settings)}")
+    assert {name for name in before | after if before.get(name) != after.get(name)} == {missing}
+    for expected in (f"create: {missing}", "1 to create, 0 to change, no pod restarts", "Connect to pgpool"):
+        assert expected in done.stdout
 
 
 @pytest.mark.parametrize(
