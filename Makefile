@@ -18,9 +18,17 @@ TESTS := $(PYTEST) $(wildcard $(UNIT)) docs/tests --ignore $(GKE_ON_KIND) --dist
 IN_GROUPS := $(if $(ARGS),,$(filter 2,$(CORES)))
 MODELS := ha/quorum ha/decider ha/tests/simulation chaos/checkers chaos/report
 GROUPS := unit-ha unit-chaos unit-models unit-rest
+SLOW := (full or deep) and not install
+FEATURES = $(shell sed -nE 's/^  "([a-z_]+): feature: .*/\1/p' pyproject.toml)
+# Checked while this file is read, so that a typing error is reported before a cluster is created.
+ifneq ($(and $(FEATURE),$(filter unit-full e2e-full,$(MAKECMDGOALS))),)
+ifneq ($(filter-out $(FEATURES),$(FEATURE))$(word 2,$(FEATURE)),)
+$(error there is no feature "$(FEATURE)"; choose one of: $(FEATURES))
+endif
+endif
 
 help: ## list the targets
-	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r t d; do printf '  make %-9s%s\n' "$$t" "$$d"; done
+	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r t d; do printf '  make %-11s%s\n' "$$t" "$$d"; done
 install: $(PROGRAM) ## put the kube-flask command on PATH [BIN=folder for its symbolic link]
 	@bin="$(BIN)"; [ -n "$$bin" ] || bin=$$([ -w /usr/local/bin ] && echo /usr/local/bin || echo ~/.local/bin); link=$$bin/kube-flask; \
 	  if [ -e "$$link" ] || [ -L "$$link" ]; then case $$(readlink "$$link") in *"/$(PROGRAM)") ;; \
@@ -58,6 +66,8 @@ unit-models:
 	@nice $(PYTEST) -q $(MODELS)
 unit-rest:
 	@nice $(PYTEST) -q $(filter-out ha chaos app,$(wildcard $(UNIT))) docs/tests
+unit-full: images .make/node ## run the slow unit tests; some take programs from the images [FEATURE=backup ARGS='-k quiet']
+	@$(TESTS) -m "$(SLOW)$(if $(FEATURE), and $(FEATURE))" $(ARGS)
 deep: $(PROGRAM) .make/node ## run the unit tests with the slow ones and many more examples, a deeper model check of elections, the simulation and the life-cycle test (hours, gigabytes, Docker) [SCHEDULES=2000 SEEDS=1-169 STEPS=12]
 	@$(TESTS) --hypothesis-profile deep -m "not install" $(ARGS)
 	@$(PY) -m ha.quorum.model --deep
@@ -65,9 +75,15 @@ deep: $(PROGRAM) .make/node ## run the unit tests with the slow ones and many mo
 	@$(PY) -m e2e.lifecycle --named --seeds $(or $(SEEDS),1-169) --length $(or $(STEPS),12)
 e2e: up ## run the end-to-end tests, which inject faults into the kind cluster
 	@$(PY) -m pytest e2e
-e2e-full: up ## run the long end-to-end tests (hours) and record the results in results/ [ARGS='-k quiet' selects tests]
+e2e-full: up .make/node ## run the long end-to-end tests (hours), or all long tests of one feature (under an hour), and record the results in results/ [FEATURE=backup ARGS='-k quiet']
+ifneq ($(FEATURE),)
+	@$(PYTEST) $(wildcard $(UNIT)) docs/tests e2e -m "$(SLOW) and $(FEATURE) and not endurance" --results results/e2e-full.json $(ARGS)
+else
 	@$(PY) -m pytest e2e -m full --results results/e2e-full.json $(ARGS)
 	$(if $(ARGS),,@$(PY) -m pytest $(GKE_ON_KIND) -m full)
+endif
+endurance: up ## renew certificates under load for an hour, and record the result in results/
+	@$(PY) -m pytest e2e -m endurance --results results/e2e-full.json $(ARGS)
 mutants: up ## disable three safety mechanisms in turn and check that the chaos suite detects each
 	@$(PY) -m chaos mutants --ci
 bench: up ## measure write downtime and overhead beside Patroni (hours; resumes) [ARGS='--runs 1' is a short trial]
@@ -76,12 +92,14 @@ prove: $(PROGRAM) .make/node ## produce all evidence for this code in results/ (
 	@exec $(PY) -m prove $(ARGS)
 single: $(PROGRAM) .make/node ## run the end-to-end tests on a temporary single-node kind cluster
 	@$(PY) -m pytest e2e --preset single-node -m "full or not full"
-test: lint unit ## run what CI runs: lint, unit, a check that dist/ is current, the package test, e2e and mutants
+test: lint unit ## run what CI runs: lint, unit, a check that dist/ is current, the package test, e2e, the tests against privilege escalation and one mutant
 	@rm -rf build/dist && mkdir -p build && cp -r dist build/dist
-	@$(MAKE) --no-print-directory synth && diff -r build/dist dist || { echo "dist/ was out of date and has been regenerated; commit it"; exit 1; }
+	@$(MAKE) --no-print-directory synth
+	@diff -r build/dist dist || { echo "dist/ was out of date and has been regenerated; commit it"; exit 1; }
 	@$(PYTEST) kube_flask synth -m install --dist loadfile --numprocesses 2
 	@$(MAKE) --no-print-directory e2e
-	@$(MAKE) --no-print-directory mutants
+	@$(TESTS) -m "full and privileges"
+	@$(PY) -m chaos mutants --ci async
 
 .make/python: requirements.lock
 	@bash synth/setup_venv.sh
@@ -91,4 +109,4 @@ $(PROGRAM): kube_flask/clone.sh .make/python
 	@rm -f $@
 	PATH="$(NODE):$$PATH" node $(NODE)/../lib/node_modules/npm/bin/npm-cli.js ci --no-audit --no-fund --loglevel=error
 	@touch $@
-.PHONY: help install up gke down status images synth lint unit deep e2e e2e-full mutants bench prove single test
+.PHONY: help install up gke down status images synth lint unit unit-full deep e2e e2e-full endurance mutants bench prove single test

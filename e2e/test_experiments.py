@@ -18,7 +18,8 @@ pytestmark = [pytest.mark.chaos, pytest.mark.failover]
 IN_CI = {"node-killed", "postmaster-killed", "standby-lost"}
 """The experiments that run by default, along with test_failover and test_drain.
 
-Network partitions are not listed, because the control runs of `make mutants` cut the primary off from its standbys.
+Network partitions are not listed, because the control run of the mutant in `make test` cuts the primary off from its
+standbys.
 """
 NO_FAILOVER = {
     "candidate-cut-from-primary",

@@ -185,6 +185,7 @@ def run_the_restore_test(platform: Platform) -> None:
     restore_test.RestoreTest(platform.settings).check(platform.postgres.folder, platform.server.connect)
 
 
+@pytest.mark.privileges
 @pytest.mark.parametrize(
     "places", [pytest.param({}, id="some"), pytest.param(PLACES, id="everywhere", marks=pytest.mark.full)]
 )

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import shutil
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -116,9 +115,6 @@ def test_every_command_in_the_readme_is_covered_here():
 
 
 def test_the_make_targets_exist(clone):
-    # Create build/dist, because one recipe line compares dist/ with it. That line also calls make, so even a dry run
-    # executes it.
-    shutil.copytree(clone.folder / "dist", clone.folder / "build" / "dist")
     for command, expected in MAKE.items():
         assert expected in clone.run(f"{command} --dry-run")
 

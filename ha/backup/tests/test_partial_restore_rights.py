@@ -8,7 +8,7 @@ from ha.backup.partial.request import Refused
 from ha.backup.tests.partial_restore_servers import dump, sql, two_servers
 from ha.tests.planted_functions import PLACES, planted
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.privileges]
 
 TABLES = """
 SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace

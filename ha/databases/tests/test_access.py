@@ -24,7 +24,7 @@ from ha.loader.session import Session
 from ha.move import state
 
 __all__ = ["world"]
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.privileges]
 
 OBJECTS = """
 CREATE SCHEMA {0}; CREATE TABLE {0}.t (id serial, a int); CREATE VIEW {0}.v AS TABLE {0}.t;

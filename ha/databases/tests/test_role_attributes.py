@@ -18,7 +18,7 @@ from ha.databases.tests.test_create_and_alter import World
 from ha.databases.twin_roles import keep_twins
 from ha.tests.image_postgres import image_postgres
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.privileges]
 
 TEAM = Role("db-team", databases=("team",), attributes=("CREATEDB", "CREATEROLE"))
 HR = Role("db-hr", databases=("hr",))

@@ -21,7 +21,7 @@ from ha.postgres.sessions import platform_sessions
 from ha.tests.local_postgres import BINARIES, local_postgres
 from ha.tests.planted_functions import PLACES, calls, planted
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.privileges]
 
 PRIVILEGES = """
 CREATE SCHEMA "Private";

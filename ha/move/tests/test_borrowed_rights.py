@@ -8,7 +8,7 @@ from ha.move.tests.servers import refusal
 from ha.tests.local_postgres import rows
 from ha.tests.planted_functions import PLACES, calls, planted
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.privileges]
 
 
 def test_planted_functions_borrow_no_rights(move):

@@ -8,7 +8,7 @@ from ha.tests.local_postgres import BINARIES
 from ha.tests.planted_functions import PLACES, calls, planted
 from ha.upgrade.untrusted_code import REACHED, untrusted_code
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.privileges]
 
 BASE = """
 CREATE ROLE app; GRANT ALL ON SCHEMA public TO app; CREATE EXTENSION hstore; CREATE EXTENSION pg_trgm; SET ROLE app;
