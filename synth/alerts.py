@@ -195,7 +195,7 @@ def _backups(settings: Settings) -> list[Alert]:
         f"max(kube_flask_restore_untested_seconds) > {2 * backup.test_every_d * DAY_S}",
         "",
         "warning",
-        f"No restore test has passed in {2 * backup.test_every_d} days: check the Job {settings.named('restore-test')}",
+        f"No restore test has passed in {2 * backup.test_every_d} days: `kube-flask restore --test` shows why",
     )
     return [
         Alert(

@@ -83,11 +83,12 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
         )
     untested_s = _untested_s(status, now)
     if settings.test_every_d and untested_s is not None and untested_s > 2 * settings.test_every_d * DAY_S:
-        messages.append(
+        untested = (
             f"no restore test has succeeded for {age(untested_s)}"
             if status["proven"]
             else f"no restore test has ever succeeded, and backups began {age(untested_s)} ago"
         )
+        messages.append(f"{untested}: run `kube-flask restore --test`")
     messages += [
         f"backup {label} has damaged pages: see pg_amcheck, and the disk" for label in status["damaged"]
     ]

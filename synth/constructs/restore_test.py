@@ -24,6 +24,8 @@ HOUR = 3
 """The test runs at night in UTC. MINUTE avoids the full hour, when many other CronJobs start."""
 MINUTE = 17
 DEADLINE_S = 24 * 3600
+KEPT_S = 3600
+"""How long a finished Job keeps its log and its volume. The usual alert KubeJobFailed needs 15 minutes to fire."""
 DATA = "/var/lib/postgresql"
 
 
@@ -70,7 +72,12 @@ def add_restore_test(chart: Construct, settings: Settings) -> None:
         restart_policy="Never",
     )
     template = k8s.PodTemplateSpec(metadata=pod_metadata(settings, NAME, settings.postgres.pods), spec=pod)
-    job = k8s.JobSpec(backoff_limit=1, active_deadline_seconds=DEADLINE_S, template=template)
+    job = k8s.JobSpec(
+        backoff_limit=1,
+        active_deadline_seconds=DEADLINE_S,
+        ttl_seconds_after_finished=KEPT_S,
+        template=template,
+    )
     spec = k8s.CronJobSpec(
         schedule=schedule(settings.backup.test_every_d or 1),
         suspend=None if settings.backup.test_every_d else True,

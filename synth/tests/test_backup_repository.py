@@ -86,6 +86,7 @@ def test_the_backup_volume_is_retained_on_deletion(volume: Docs) -> None:
 def test_the_restore_test_runs_weekly_on_its_own_volume(volume: Docs) -> None:
     spec = one(volume, "CronJob", "restore-test")["spec"]
     assert spec["schedule"] == "17 3 */7 * *"
+    assert spec["jobTemplate"]["spec"]["ttlSecondsAfterFinished"] == 3600
     pod = spec["jobTemplate"]["spec"]["template"]["spec"]
     (scratch,) = (each["ephemeral"] for each in pod["volumes"] if each["name"] == "scratch")
     servers = one(volume, "StatefulSet", "postgres")["spec"]["volumeClaimTemplates"][0]["spec"]

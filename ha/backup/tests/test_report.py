@@ -87,7 +87,7 @@ def test_the_backup_metrics() -> None:
 def test_a_restore_test_that_has_never_passed_is_reported_despite_a_short_retention() -> None:
     never = {"proven": None, "lineage": "19700101-000000-3f9c", "first": NOW - 86400}
     assert warnings(nodes(**never), DAILY, NOW) == [
-        "no restore test has ever succeeded, and backups began 100 d ago"
+        "no restore test has ever succeeded, and backups began 100 d ago: run `kube-flask restore --test`"
     ]
     samples = {s.name: s.value for f in families(WELL | never, NOW) for s in f.samples}
     assert samples["kube_flask_restore_untested_seconds"] == NOW
