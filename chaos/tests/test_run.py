@@ -16,6 +16,7 @@ from chaos.deadlines import DEADLINES
 from chaos.events import FaultMark, Health, Operation, Present, Run
 from chaos.experiment import Experiment, ExperimentError, FaultStep
 from chaos.history import History, read
+from chaos.observers.status import StatusObserver
 from chaos.observers.watch import Watch
 from chaos.progress import Progress, RunError
 from chaos.run import Faults, recording, run_experiment
@@ -292,3 +293,27 @@ def test_faults_can_be_injected_from_several_threads(faults: Faults, path: Path)
         thread.join()
     faults.heal_all()
     assert sorted(marks(path)) == sorted((a, f": {n}") for a in ("heal", "inject") for n in range(5))
+
+
+@pytest.mark.full
+def test_a_status_that_stays_healthy_while_commits_are_refused_fails_the_run(
+    aim: Aim, psql: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    always_healthy = ["echo", '{"healthy": true, "why": []}']
+    monkeypatch.setattr(
+        DsnTarget,
+        "status_observer",
+        lambda _, members, load: StatusObserver(members, lambda _: lambda _: always_healthy, load),
+    )
+    for name, seconds in {"FAILING_S": 0.5, "PAUSE_S": 0.1, "POLL_S": 0.1}.items():
+        monkeypatch.setattr(f"chaos.observers.status.{name}", seconds)
+    for name in ("NOTICED_S", "LAG_S"):
+        monkeypatch.setattr(f"chaos.checkers.status.{name}", 0.5)
+    alter = f"{psql} -c 'SET default_transaction_read_only = off' -c 'ALTER ROLE todo {{}}'"
+    target = aim(
+        *map(alter.format, ("SET default_transaction_read_only = on", "RESET default_transaction_read_only"))
+    )
+    experiment = QUICK.with_faults([FaultStep(kind="command", on="endpoint", hold_s=3)])
+    verdict = judged(target, experiment, tmp_path / "h.jsonl")
+    assert verdict.valid
+    assert [found.checker for found in verdict.findings] == ["false-healthy"]
