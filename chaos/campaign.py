@@ -10,7 +10,7 @@ import json
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -18,6 +18,7 @@ from rich.table import Table
 
 from chaos.checkers.verdict import Verdict
 from chaos.experiment import Experiment, FaultStep
+from chaos.origin import Origin
 from chaos.progress import Progress, RunError
 from chaos.report.results import Result, Series, add, lines, of_verdict, unique, verdict_path
 from chaos.run import run_experiment
@@ -53,6 +54,8 @@ class Campaign:
     """The results file that each run is appended to."""
     published: Path | None = None
     """Another results file, whose runs count towards the series too. It is never written here."""
+    origin: Origin = field(default_factory=Origin)
+    """It goes into the verdict and not into the history, whose readers of earlier releases refuse new keys."""
 
     @property
     def folder(self) -> Path:
@@ -68,14 +71,15 @@ class Campaign:
 
     def save(self, path: Path, verdict: Verdict, seconds: float | None = None) -> None:
         """Write the verdict next to its history, and add the run to the results file so that the series counts it."""
-        raw = verdict.to_json()
+        raw = verdict.to_json() | self.origin.to_json()
         verdict_path(path).write_text(json.dumps(raw, indent=2) + "\n")
         add([replace(of_verdict(raw, path), seconds=seconds)], self.lines)
 
     def save_unfinished(self, path: Path, why: str, seed: int | None = None) -> None:
         """Record a run that has no verdict as invalid, so that it stays visible."""
         now = datetime.now(UTC).isoformat(timespec="seconds")
-        add([Result(self.series, path.stem, now, 0, False, (why,), (), {}, seed=seed)], self.lines)
+        run = Result(self.series, path.stem, now, 0, False, (why,), (), {}, seed=seed, origin=self.origin)
+        add([run], self.lines)
 
     def repeat(
         self, run_once: Callable[[Path], Verdict], repeats: int | None

@@ -34,6 +34,7 @@ from chaos.experiment import (
     names,
 )
 from chaos.history import stream
+from chaos.origin import Origin
 from chaos.progress import (
     FOUND,
     INVALID,
@@ -242,13 +243,14 @@ def _campaign_of(
 ) -> Campaign:
     """Return the campaign that records an experiment's runs below build/, or with --publish in results/."""
     series = series_of(described(target, experiment))
+    origin = Origin.of_checkout(settings.cluster.root)
     if not getattr(args, "publish", False):
-        return Campaign(series, settings.build, settings.results, settings.published)
+        return Campaign(series, settings.build, settings.results, settings.published, origin)
     if not series.code:
         raise SettingsError(
             "--publish needs a shipped experiment without --bound, after a plain `make up` of this checkout."
         )
-    return Campaign(series, settings.build, settings.published)
+    return Campaign(series, settings.build, settings.published, origin=origin)
 
 
 def _campaign(

@@ -1,5 +1,6 @@
-"""The code hash that every result records: a content hash of the images' sources and of the manifests in dist/.
+"""Checks that the cluster runs the checkout with default settings. Only then does a result get the key `code`.
 
+Its value is a content hash of the images' sources and of the manifests in dist/. Runs with one value form a series.
 An image's tag cannot serve for this, because it includes the ID of a base image that differs between machines.
 """
 
@@ -53,7 +54,7 @@ def deployed_code(settings: Settings, say: Callable[[str], None]) -> str:
     except (StepFailed, KubectlError) as error:
         difference = " ".join(str(error).split())
     if difference:
-        say(f"results get no code hash, and do not count for `make prove`: {difference}")
+        say(f"results do not count for `make prove`: {difference}")
     return "" if difference else code
 
 

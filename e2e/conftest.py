@@ -17,7 +17,7 @@ import pytest
 
 from chaos.checkers.judge import judge
 from chaos.clients.open_files import allow_many_connections
-from chaos.code_hash import code_hash, deployed_code
+from chaos.code_hash import deployed_code
 from chaos.experiment import SHARE_TESTED, Experiment, load
 from chaos.history import stream
 from chaos.observers.kubernetes import LOGS_S
@@ -68,7 +68,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--results",
         type=Path,
         metavar="FILE",
-        help="also add each result, with the code hash, to this JSON file",
+        help="also add each result, with its release and commit, to this JSON file",
     )
     parser.addoption(
         "--runs",
@@ -102,9 +102,7 @@ def pytest_runtestloop(session: pytest.Session) -> None:
     config.pluginmanager.register(Recorder(REPORT, version), "e2e-report")
     if path := config.getoption("results"):
         code = deployed_code(settings_of(config), config.get_terminal_writer().line)
-        # Many tests build or mount the checkout's sources, so an edit during the run ends the code hash.
-        recorder = Recorder(path, version, lambda: code if code == code_hash(ROOT) else "")
-        config.pluginmanager.register(recorder, "e2e-results")
+        config.pluginmanager.register(Recorder(path, version, code), "e2e-results")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

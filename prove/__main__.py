@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from functools import cache, partial
 from pathlib import Path
 
 from rich.console import Console
@@ -18,25 +18,24 @@ from chaos.bench.session import RECORDS
 from chaos.code_hash import code_hash
 from chaos.experiment import load, names
 from chaos.files import write_atomically
+from chaos.origin import Origin, has_commits_since, measured_on
 from chaos.progress import FOUND, INVALID, PASSED, UNUSABLE, Progress
 from chaos.report import results_page
-from chaos.report.results import ReportError
+from chaos.report.results import ReportError, number
 from chaos.settings import SettingsError, from_environment, locked
 from cluster.signals import interrupted_by_signals
-from e2e.support.results import ResultsError
+from e2e.support.results import ResultsError, release_of, save
 from prove import summary
-from prove.evidence import Recorded
-from prove.plan import PARTS, Item, Plan
+from prove.evidence import TESTS, Recorded, Run
+from prove.plan import LONG, PARTS, Item, Plan
 from prove.runner import Runner
+from synth.settings import RELEASE
 
 INTERRUPTED = 130
 COLLECT_S = 600
 MAX_WITHOUT_RESULT = 3
 """Stop after this many items in a row that gave no result, because then the machine is at fault."""
-INSTEAD_OF_E2E = ("ha/move/tests/test_move_with_servers.py", "ha/tests/simulation/test_wrong_settings.py")
-"""The slow unit tests whose cases the end-to-end tests leave to them."""
-PATHS = ("e2e", "chaos/tests/test_gke_on_kind.py", *INSTEAD_OF_E2E)
-LONG_TESTS = (*PATHS, "-m", "full")
+FOLDERS = ("e2e", "app", "ha", "cluster", "chaos", "synth", "kube_flask", "prove", "docs/tests")
 
 
 def parser() -> argparse.ArgumentParser:
@@ -44,7 +43,8 @@ def parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(
         prog="make prove ARGS='...'",
         usage="make prove ARGS='[--minutes N] [--again] [--list | --report] [NAME ...]'",
-        description="Run what results/ lacks for this checkout's code. This may delete the kind cluster's data.",
+        description="Run what results/ lacks for this release, and repeat what failed on an earlier commit. "
+        "This may delete the kind cluster's data.",
         epilog="exit codes: 0 nothing has failed or was skipped, 1 something has, 2 bad input or no usable cluster, "
         "3 an item gave no result, 130 interrupted",
     )
@@ -79,7 +79,7 @@ def parser() -> argparse.ArgumentParser:
 
 def long_tests(root: Path) -> list[str]:
     """Return the node IDs of the long tests. Raises SettingsError."""
-    command = [sys.executable, "-m", "pytest", *LONG_TESTS, "--collect-only", "-q"]
+    command = [sys.executable, "-m", "pytest", *FOLDERS, *LONG, "--collect-only", "-q"]
     done = subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=COLLECT_S, check=False)
     if done.returncode:
         raise SettingsError(
@@ -88,12 +88,22 @@ def long_tests(root: Path) -> list[str]:
     return [line for line in done.stdout.splitlines() if "::" in line]
 
 
-def publish(root: Path, code: str, tests: Sequence[str]) -> None:
+def publish(root: Path, tests: Sequence[str]) -> None:
     """Add the runs of `make bench` that have a code hash to results/, and regenerate all pages from results/."""
     local = records.read(root / "build" / "bench" / RECORDS)
     report.publish([one for one in local if one.setup.code], root)
     results_page.publish([], {name: load(name) for name in names()}, root)
-    write_atomically(root / summary.PAGE, summary.page(Recorded.read(root), code, tests))
+    drop_removed_tests(root, tests)
+    write_atomically(root / summary.PAGE, summary.page(Recorded.read(root), tests))
+
+
+def drop_removed_tests(root: Path, tests: Sequence[str]) -> None:
+    """Remove earlier releases' rows of tests that no longer exist, because no new row will replace them."""
+    recorded = Recorded.read(root)
+    newest = number(recorded.newest_release())
+    rows = [row for row in recorded.tests if row["test"] in tests or number(release_of(row)) >= newest]
+    if rows != recorded.tests:
+        save(root / TESTS, rows)
 
 
 def work(
@@ -109,8 +119,9 @@ def work(
         )
         return next((one for one in fitting if one.steps), None)
 
-    def runs_of(item: Item) -> int:
-        return sum(len(one.counted) for other in left() if other.part == item.part for one in other.evidence)
+    def runs_of(item: Item) -> list[Run]:
+        evidence = (one for other in left() if other.part == item.part for one in other.evidence)
+        return [run for one in evidence for run in one.runs if run.outcome != "invalid"]
 
     while stuck < MAX_WITHOUT_RESULT and following():
         runner.prepare()
@@ -135,14 +146,17 @@ def work(
 def _prove(args: argparse.Namespace, progress: Progress) -> int:
     settings = from_environment()
     root = settings.cluster.root
-    code = code_hash(root)
-    progress.step(f"code {code}; collecting the long tests")
-    plan = Plan(Recorded.read(root), code, long_tests(root), args.again)
+    progress.step(f"{measured_on(RELEASE, [Origin.of_checkout(root)])}; collecting the long tests")
+    tests = long_tests(root)
+
+    def plan(*, again: bool = False) -> Plan:
+        changed = cache(partial(has_commits_since, root))
+        return Plan(Recorded.read(root), RELEASE, tests, again, code_hash(root), changed)
 
     def left() -> list[Item]:
-        return [item.matching(args.names) for item in replace(plan, recorded=Recorded.read(root)).items()]
+        return [item.matching(args.names) for item in plan(again=args.again).items()]
 
-    _check_names(args.names, plan)
+    _check_names(args.names, plan())
     exit_code = PASSED
     if args.list:
         _list(left(), 60 * args.minutes)
@@ -151,14 +165,14 @@ def _prove(args: argparse.Namespace, progress: Progress) -> int:
         with locked(
             lock, SettingsError("`make prove` is already running; `ARGS=--list` shows what is left.")
         ):
-            publish(root, code, plan.tests)
+            publish(root, tests)
             if not args.report:
                 progress.step(f"this may delete the kind cluster {settings.cluster.name} and all its data")
                 try:
-                    exit_code = work(left, Runner(settings, code, progress), args, progress)
+                    exit_code = work(left, Runner(settings, progress), args, progress)
                 finally:
-                    publish(root, code, plan.tests)
-    verdict = _conclude(Plan(Recorded.read(root), code, plan.tests))
+                    publish(root, tests)
+    verdict = _conclude(plan())
     return PASSED if args.list or args.report else verdict or exit_code
 
 
@@ -182,11 +196,11 @@ def _list(items: Sequence[Item], seconds: float) -> None:
 def _conclude(plan: Plan) -> int:
     """Print the state and the next command. Return FOUND if anything has failed or was skipped."""
     items = plan.items()
-    is_red = any(one.state in ("failed", "skipped") for _, one in plan.all_evidence())
-    print(f"\ncode {plan.code}\n{summary.report(plan)}\n")
+    is_red = plan.is_red()
+    print(f"\nrelease {plan.release}\n{summary.report(plan, summary.counts(items))}\n")
     if is_red:
         print(
-            "next: `make prove ARGS=--again` repeats its own failed and skipped runs; repeat any others by hand"
+            "next: `make prove` repeats its failed and skipped runs after a commit, and `ARGS=--again` at once"
         )
     if any(item.steps for item in items):
         print("next: commit results/, docs/ and README.md; `make prove` continues, on any machine")

@@ -7,7 +7,7 @@ import statistics
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from functools import cache
+from functools import cache, cached_property
 from itertools import accumulate, groupby, pairwise
 
 from chaos.bench import plan as bench
@@ -29,7 +29,9 @@ FIXTURES_S = 5.0
 """Added to a test's duration if that was recorded without its fixtures."""
 PAUSE_S = 900.0
 """Two records that are further apart were not measured one after the other."""
-PYTEST = ("pytest", "-m", "full", "e2e/support")
+LONG = ("-m", "(full or deep) and not install")
+"""Selects the long end-to-end tests and the slow unit tests."""
+PYTEST = ("pytest", *LONG, "e2e/support")
 """The folder has no tests. It makes pytest load e2e/conftest.py, and with it --results, for a test outside e2e/ too."""
 
 
@@ -74,33 +76,58 @@ class Item:
 
 @dataclass(frozen=True)
 class Plan:
-    """Derives the items from the recorded results. With `again`, their steps repeat what failed or was skipped."""
+    """Derives the items from a release's results. With `again`, their steps only repeat what failed or was skipped."""
 
     recorded: Recorded
-    code: str
+    """The results of all releases. Those of other releases serve only for the estimates."""
+    release: str
     tests: Sequence[str]
     """The node IDs of the long tests."""
     again: bool = False
+    code: str = ""
+    """The checkout's code hash. `chaos run` and `chaos bench` count only its runs towards --repeats and --runs."""
+    has_commits_since: Callable[[str], bool] = lambda commit: False
+    """Whether the sources have changed since a commit. A failure on that commit may be fixed, and is repeated."""
+
+    @cached_property
+    def own(self) -> Recorded:
+        """The results that count for the release."""
+        return self.recorded.of_release(self.release)
 
     def items(self) -> list[Item]:
         """Return all items, in the order in which they run."""
         return [*self._tests(), *self._mutants(), *self._experiments(), *self._soak(), *self._bench()]
 
     def all_evidence(self) -> list[tuple[str, Evidence]]:
-        """Return the evidence of this code with its part, including that of runs which no item asks for."""
+        """Return the release's evidence with its part, including that of runs which no item asks for."""
         # A test that has been renamed or removed keeps its failures.
-        tests = (row["test"] for row in self.recorded.tests if row.get("code") == self.code)
+        tests = (row["test"] for row in self.own.tests)
         items = replace(self, tests=list(dict.fromkeys((*self.tests, *tests)))).items()
         found = {(item.part, one.name): one for item in items for one in item.evidence}
-        for one in self.recorded.measurements(self.code):
+        for one in self.own.measurements():
             found.setdefault(("bench", one.name), one)
         planned = {(name, _share(name)) for part, name in found if part == "experiments"}
-        others = self.recorded.other_series(self.code, planned)
+        others = self.own.other_series(planned)
         return [(part, one) for (part, _), one in found.items()] + [("experiments", one) for one in others]
+
+    def is_red(self) -> bool:
+        """Return whether a failure or a skip stands. One that no item can repeat stands until the sources change."""
+        planned = {(item.part, one.name) for item in self.items() for one in item.evidence}
+        return any(
+            (part, one.name) in planned or not self._may_be_fixed(one)
+            for part, one in self.all_evidence()
+            if one.state in ("failed", "skipped")
+        )
+
+    def _may_be_fixed(self, evidence: Evidence) -> bool:
+        return bool(evidence.failed_on) and self.has_commits_since(evidence.failed_on)
+
+    def _missing(self, evidence: Evidence) -> int:
+        return evidence.missing(again=self.again or self._may_be_fixed(evidence))
 
     def _steps(self, evidence: Evidence, seconds: float | None, guess: float, name: str = "") -> list[Step]:
         step = Step(guess if seconds is None else seconds, name, seconds is None)
-        return [step] * evidence.missing(again=self.again)
+        return [step] * self._missing(evidence)
 
     def _tests(self) -> Iterator[Item]:
         took = {
@@ -115,8 +142,10 @@ class Plan:
         def command(steps: Sequence[Step]) -> list[str]:
             return [*PYTEST, *(step.name for step in steps), f"--results={TESTS}"]
 
-        for name, tests in groupby(sorted(self.tests, key=module), key=module):
-            evidence = [self.recorded.test(self.code, test) for test in tests]
+        # The unit tests come first, because they find a fault in minutes.
+        ordered = sorted(self.tests, key=lambda test: (test.startswith("e2e/"), module(test)))
+        for name, tests in groupby(ordered, key=module):
+            evidence = [self.own.test(test) for test in tests]
             # Too high a guess splits a module into slices, each of which sets up its fixtures again.
             guess = statistics.median([took[one.name] for one in evidence if one.name in took] or [TEST_S])
             steps = [s for one in evidence for s in self._steps(one, took.get(one.name), guess, one.name)]
@@ -125,7 +154,7 @@ class Plan:
     def _mutants(self) -> Iterator[Item]:
         took = {one.mutant: one.took_s for one in self.recorded.mutants if one.word != "error"}
         for name, mutant in MUTANTS.items():
-            evidence = self.recorded.mutant(self.code, name)
+            evidence = self.own.mutant(name)
             steps = self._steps(evidence, took.get(name), RESTORING_MUTANT_S if mutant.restores else MUTANT_S)
             yield Item("mutants", name, [evidence], steps, _always("chaos", "mutants", name))
 
@@ -135,17 +164,13 @@ class Plan:
         took = _medians((one.series.experiment, one.began, after.began) for one, after in pairwise(ordered))
         as_tests = {_experiment_of(row["test"]): row["seconds"] for row in self.recorded.tests}
         published = _published()
-        tested = {
-            name
-            for name in map(_experiment_of, self.tests)
-            if not self.recorded.series(self.code, name, SHARE_TESTED)
-        }
+        tested = {name for name in map(_experiment_of, self.tests) if not self.own.series(name, SHARE_TESTED)}
         # `command` is for other database systems.
         others = set(names()) - {*published, *LEFT_OUT, "command", *tested}
         for name in (*published, *sorted(others)):
             share, needed = _share(name), MIN_RUNS_FOR_MEDIAN if name in published else 1
-            evidence = self.recorded.experiment(self.code, name, share, needed)
-            done = sum(one.valid for one in self.recorded.series(self.code, name, share))
+            evidence = self.own.experiment(name, share, needed)
+            done = sum(one.valid and one.series.code == self.code for one in self.own.series(name, share))
             run = "chaos", "run", name, f"--share={share}", "--publish"
 
             def command(steps: Sequence[Step], run: Sequence[str] = run, done: int = done) -> list[str]:
@@ -156,16 +181,16 @@ class Plan:
 
     def _soak(self) -> Iterator[Item]:
         soak = "chaos", "soak", f"--seed={SEED}", f"--share={SHARE}", "--publish"
-        rounds = self.recorded.soak_rounds(self.code)
+        rounds = self.own.soak_rounds()
         for number, evidence in rounds.items():
-            steps = self._steps(evidence, ROUND_S, ROUND_S) if self.again else []
+            steps = self._steps(evidence, ROUND_S, ROUND_S) if evidence.counted else []
             # A round that was only invalid is not repeated: a further round takes its place.
             shown = replace(evidence, needed=1 if evidence.counted else 0)
             yield Item(
                 "soak", evidence.name, [shown], steps, _always(*soak, f"--first={number}", "--rounds=1")
             )
         # A round that was repeated counts once.
-        runs = self.recorded.series(self.code, SOAK)
+        runs = self.own.series(SOAK)
         seconds = {
             one.seed: one.seconds or 0.0 for one in runs if one.valid and (one.seed or 0) // 1000 == SEED
         }
@@ -190,9 +215,7 @@ class Plan:
         took = _medians(
             ((one.stage, one.case, one.subject), last.at, one.at) for last, one in pairwise(ordered)
         )
-        evidence = {
-            key: self.recorded.measurement(self.code, stage, *key, runs) for key, runs in needed.items()
-        }
+        evidence = {key: self.own.measurement(stage, *key, runs) for key, runs in needed.items()}
         valid = [
             one
             for one in ordered
@@ -201,10 +224,10 @@ class Plan:
         rounds: dict[int, float] = {}
         for key, one in evidence.items():
             done = sum((record.case, record.subject) == key for record in valid)
-            for number in range(done + 1, done + one.missing(again=self.again) + 1):
+            for number in range(done + 1, done + self._missing(one) + 1):
                 rounds[number] = rounds.get(number, 0.0) + took.get((stage, *key), RUN_S)
-        cases = dict.fromkeys(case for (case, _), one in evidence.items() if one.missing(again=self.again))
-        faults = () if stage == bench.OVERHEAD else ("--faults", *cases)
+        cases = dict.fromkeys(case for (case, _), one in evidence.items() if self._missing(one))
+        faults = () if stage in bench.UNJUDGED else ("--faults", *cases)
 
         def command(steps: Sequence[Step]) -> list[str]:
             last = sorted(rounds)[len(steps) - 1]

@@ -11,10 +11,11 @@ from datetime import UTC, datetime
 
 from chaos.bench.patroni import NAMESPACE, REMOVE_S
 from chaos.code_hash import code_hash, deployed_code
+from chaos.origin import Origin
 from chaos.progress import Progress
 from chaos.settings import Settings, SettingsError, exclusive_lock, locked
 from cluster.kubectl import Kubectl
-from e2e.support.results import Row, add, kept
+from e2e.support.results import Row, add, kept, origin_keys
 from prove.evidence import TESTS
 from prove.plan import Item
 from prove.process import CLEAN_UP_S, run_to_end
@@ -29,16 +30,14 @@ TEST_IN_PROGRESS, NO_RESULT = NEED_NEW_CLUSTER = "a test was interrupted", "an i
 class Runner:
     """Runs items. A note on the machine tells the next start if the last item did not end well."""
 
-    def __init__(self, settings: Settings, code: str, progress: Progress) -> None:
-        self._settings, self._code, self._progress = settings, code, progress
+    def __init__(self, settings: Settings, progress: Progress) -> None:
+        self._settings, self._progress = settings, progress
         self._note = settings.cluster.cache / "prove.unfinished"
         self._is_prepared = False
 
     def prepare(self) -> None:
-        """Make the cluster run the code hash, without faults. Raises SettingsError."""
+        """Make the cluster run the checkout, without faults. Raises SettingsError."""
         cluster = self._settings.cluster
-        if code_hash(cluster.root) != self._code:
-            raise SettingsError("The code has changed since the start; run `make prove` again.")
         if self._is_prepared and self._runs_the_code():
             return
         lock = cluster.cache / "e2e.lock"
@@ -69,11 +68,11 @@ class Runner:
         root, is_test = self._settings.cluster.root, item.part == "tests"
         self._note.write_text(TEST_IN_PROGRESS if is_test else f"{item.name} was interrupted")
         limit_s, began = OVERRUN * item.seconds + SPARE_S, time.monotonic()
-        before = kept(root / TESTS)
+        before, origin = kept(root / TESTS), origin_keys(Origin.of_checkout(root), code_hash(root))
         exit_code = self._python(item.command(item.steps), limit_s)
         has_hung = exit_code != 0 and time.monotonic() - began >= limit_s
         if is_test and has_hung:
-            self._record_hung_test(item, before, limit_s)
+            self._record_hung_test(item, before, limit_s, origin)
         self._is_prepared = exit_code == 0
         if self._is_prepared:
             self._note.unlink()
@@ -85,14 +84,14 @@ class Runner:
             self._progress.note("the logs of failed tests are in build/prove/")
         return has_hung and not is_test
 
-    def _record_hung_test(self, item: Item, before: Sequence[Row], limit_s: float) -> None:
+    def _record_hung_test(self, item: Item, before: Sequence[Row], limit_s: float, origin: Row) -> None:
         """Record the test that the timeout interrupted as failed, or a later pass would hide that it hung."""
         path = self._settings.cluster.root / TESTS
         ended = {row["test"] for row in kept(path) if row not in before}
         if hung := next((step for step in item.steps if step.name not in ended), None):
             at, why = f"{datetime.now(UTC):%Y-%m-%d %H:%M}", f"its module did not end within {limit_s:.0f} s"
             failed = {"test": hung.name, "outcome": "failed", "at": at, "seconds": hung.seconds}
-            add(path, failed | {"code": self._code, "why": why})
+            add(path, failed | origin | {"why": why})
 
     def require_new_cluster(self) -> None:
         """Have the cluster recreated before the next item, because it may be why the last one gave no result."""
@@ -100,7 +99,7 @@ class Runner:
         self._is_prepared = False
 
     def _repair(self) -> bool:
-        """Heal, deploy, and return whether the cluster then runs the code hash."""
+        """Heal, deploy, and return whether the cluster then runs the checkout."""
         is_healed = self._heal()
         if self._python(["cluster", "up"], UP_S):
             return False
@@ -118,7 +117,7 @@ class Runner:
         return Kubectl(cluster.kubectl).try_run(*delete, timeout_s=REMOVE_S) is not None
 
     def _runs_the_code(self) -> bool:
-        return deployed_code(self._settings.cluster, self._progress.note) == self._code
+        return bool(deployed_code(self._settings.cluster, self._progress.note))
 
     def _python(self, arguments: Sequence[str], timeout_s: float) -> int:
         self._progress.note(f"python -m {shlex.join(arguments)}"[:200])

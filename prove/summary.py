@@ -8,6 +8,8 @@ from pathlib import Path
 
 from chaos.bench.tables import table
 from chaos.code_hash import REGENERATE
+from chaos.origin import measured_on
+from e2e.support.results import release_of
 from prove.evidence import Evidence, Recorded
 from prove.plan import PARTS, Item, Plan
 
@@ -42,46 +44,65 @@ def blemishes(plan: Plan) -> list[str]:
 
 
 def older_failures(plan: Plan) -> list[str]:
-    """Return a line for each test whose last result is a failure on other code."""
+    """Return a line for each test whose last result is a failure in another release."""
     ran = sorted(
         (row for row in plan.recorded.tests if row["outcome"] != "skipped"), key=lambda row: row["at"]
     )
     return [
-        f"- tests, `{test}`: **failed on other code, and has not run since.**"
+        f"- tests, `{test}`: **failed on release {release_of(row)}, and has not run since.**"
         for test, row in {row["test"]: row for row in ran}.items()
-        if test in plan.tests and row["outcome"] == "failed" and row.get("code") != plan.code
+        if test in plan.tests and row["outcome"] == "failed" and release_of(row) != plan.release
     ]
 
 
 def _history(evidence: Evidence) -> str:
-    runs = Counter(run.outcome for run in evidence.runs)
+    runs = Counter(" on ".join(filter(None, (run.outcome, run.origin.label))) for run in evidence.runs)
     reasons = dict.fromkeys(" ".join(run.why.replace("`", "'").split()) for run in evidence.runs if run.why)
     words = {"failed": "**failed.** ", "skipped": "**skipped, which is not a pass.** "}
-    is_mended = evidence.state == "passed" and "failed" in runs
+    is_mended = evidence.state == "passed" and "failed" in evidence.counted
     verdict = "**passed after a failure.** " if is_mended else words.get(evidence.state, "")
     history = ", ".join(f"{number} {outcome}" for outcome, number in runs.items())
     return f"{verdict}Runs: {history}.{''.join(f' `{reason}`' for reason in reasons)}"
 
 
-def report(plan: Plan) -> str:
-    """Return the table of states, and the list of all runs that did not pass."""
+def origins(plan: Plan) -> str:
+    """Return the table of how many runs each commit and processor contributed to each part."""
+    runs = Counter((run.origin, part) for part, one in plan.all_evidence() for run in one.runs)
+    rows = [
+        (measured_on(plan.release, [origin]), *(str(runs[origin, part]) for part in PARTS))
+        for origin in dict.fromkeys(origin for origin, _ in runs)
+    ]
+    return table(("runs measured on", *PARTS), rows)
+
+
+def report(plan: Plan, states: str) -> str:
+    """Return a table of states, the table of commits, and the list of all runs that did not pass."""
     return "\n\n".join(
-        filter(None, (counts(plan.items()), "\n".join(blemishes(plan) + older_failures(plan))))
+        filter(None, (states, origins(plan), "\n".join(blemishes(plan) + older_failures(plan))))
     )
 
 
-def page(recorded: Recorded, code: str, tests: Sequence[str]) -> str:
-    """Return results/README.md: the state of the code hash `code`, and of the last measured one if that differs."""
-    newest = recorded.newest_code()
-    older = f"\n## Last measured code: `{newest}`\n\n{report(Plan(recorded, newest, tests))}\n"
+def page(recorded: Recorded, tests: Sequence[str]) -> str:
+    """Return results/README.md: the results of the newest measured release."""
+    plan = Plan(recorded, recorded.newest_release(), tests)
+    found = Counter[tuple[str, str]](
+        (part, one.state) for part, one in plan.all_evidence() if one.needed and one.runs
+    )
+    states = table(
+        ("part", *STATES[:3], "incomplete"),
+        [(part, *(str(found[part, s]) for s in STATES)) for part in PARTS],
+    )
     return f"""# Results of `make prove`
 
-[`make prove`](../prove/README.md) records every run in this folder, and `{REGENERATE}` generates this page.
+[`make prove`](../prove/README.md) records its runs in this folder, and `{REGENERATE}` generates this page.
 The figures are in [Results](../docs/reference/results.md) and the [benchmark](../docs/how-to/benchmark.md).
-The table counts only the planned tests, [mutants](mutants.md), series of runs and soak rounds.
-Every failed, skipped or invalid run of that code is listed below it; a mutant's invalid runs are in its outcome.
+[What this folder keeps](../prove/README.md#what-results-keeps) says where older results are.
 
-## Current code when this page was generated: `{code}`
+## Release {plan.release or "none"}
 
-{report(Plan(recorded, code, tests))}
-{"" if newest in ("", code) else older}"""
+The first table counts the tests, [mutants](mutants.md), series of runs and soak rounds that have run.
+`make prove ARGS=--list` shows what has not.
+Every failed, skipped or invalid run is listed below the tables; a mutant's invalid runs are in its outcome.
+
+{report(plan, states)}
+"""

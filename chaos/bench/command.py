@@ -15,6 +15,7 @@ from chaos.bench.sql import run_alone
 from chaos.clients.open_files import allow_many_connections
 from chaos.clients.scheduling import prefer_this_process
 from chaos.code_hash import REGENERATE, deployed_code
+from chaos.origin import Origin
 from chaos.progress import FOUND, PASSED, Progress
 from chaos.settings import Settings, exclusive_lock
 from chaos.targets.target import TargetError
@@ -44,7 +45,7 @@ def bench(settings: Settings, progress: Progress, args: argparse.Namespace) -> i
         progress.note(f"next: review and commit {report.PUBLISHED}, {report.MANUAL} and README.md")
     else:
         progress.note(
-            f"next: `{REGENERATE}` adds these runs to results/ and the manual, if they have a code hash"
+            f"next: `{REGENERATE}` adds these runs to results/ and the manual, if they ran with default settings"
         )
     return FOUND if any(one.findings for one in shown if one.subject == OURS) else PASSED
 
@@ -57,7 +58,8 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
     [base] = ours.control.kube.images("statefulset", "postgres")[:1]
     image = patroni.build_image(cluster, base, progress)
     code = deployed_code(cluster, progress.note)
-    setup = Setup(facts.version, facts.profile, base, image.version, records.processor(), code)
+    origin = Origin.of_checkout(cluster.root)
+    setup = Setup(facts.version, facts.profile, base, image.version, code=code, **origin.to_json())
     folder, published = cluster.root / "build" / "bench", cluster.root / report.PUBLISHED
     # Published runs of this code count, also those of another machine.
     records.add(folder / RECORDS, [one for one in records.read(published) if code and one.setup.code == code])

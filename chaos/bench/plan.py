@@ -45,6 +45,8 @@ APPLICATION_RATE = 4.0
 RECOVERY, DOWNTIME, OVERHEAD, SIZE = STAGES = ("recovery", "downtime", "overhead", "size")
 DEFAULT_STAGES = (RECOVERY, DOWNTIME, OVERHEAD)
 """The stage `size` needs tens of gigabytes of disk, so it runs only on request."""
+UNJUDGED = (OVERHEAD,)
+"""The stages that only report figures: they inject no fault, and no checker reads them."""
 HEADLINE: Mapping[str, tuple[str, ...]] = {
     RECOVERY: ("node-cut", "standby-node-cut"),
     DOWNTIME: tuple(FAULTS),
@@ -73,6 +75,13 @@ DIRECT, PGPOOL, POOLED, STOCK, PATRONI_DIRECT = ROUTES = (
     "Patroni, direct",
 )
 T = TypeVar("T")
+
+
+def runs_needed(stage: str, case: str) -> int:
+    """Return how many valid runs each subject needs for a complete series."""
+    if case in HEADLINE.get(stage, ()):
+        return HEADLINE_RUNS
+    return FEW_RUNS if stage == OVERHEAD and case != IDLE else 1
 
 
 def alternating(runs: int, cases: Sequence[str], rivals: Sequence[T]) -> Iterator[tuple[int, str, T]]:

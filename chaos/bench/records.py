@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
-import platform
-import re
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, field, replace
 from datetime import UTC, datetime
@@ -13,10 +11,10 @@ from pathlib import Path
 
 from pydantic.dataclasses import dataclass
 
+from chaos.bench.plan import runs_needed
 from chaos.files import append_atomically
+from chaos.origin import Origin
 from chaos.report.results import ReportError, number
-
-CPUINFO = Path("/proc/cpuinfo")
 
 
 @dataclass(frozen=True)
@@ -31,6 +29,14 @@ class Setup:
     processor: str
     code: str = ""
     """The code hash (chaos/code_hash.py), if the cluster was checked to run it with default settings."""
+    commit: str = field(default="", compare=False)
+    modified: bool = field(default=False, compare=False)
+    """Neither is compared, because a commit that leaves the cluster as it is must not start a new series."""
+
+    @property
+    def origin(self) -> Origin:
+        """The commit and the processor that the run was measured on."""
+        return Origin(self.commit, self.modified, self.processor)
 
     @property
     def series(self) -> str | Setup:
@@ -57,12 +63,6 @@ class Record:
     invalid_because: tuple[str, ...] = ()
     history: str = ""
     at: str = field(default_factory=lambda: datetime.now(UTC).isoformat(timespec="milliseconds"))
-
-
-def processor() -> str:
-    """Return the model of this machine's processor and its number of cores."""
-    model = re.search(r"(?m)^model name\s*: (.+)$", CPUINFO.read_text()) if CPUINFO.exists() else None
-    return f"{model[1] if model else platform.machine()}, {os.cpu_count()} cores"
 
 
 def read(path: Path) -> list[Record]:
@@ -92,3 +92,30 @@ def current(records: Sequence[Record]) -> list[Record]:
         (one.stage, one.case): one.setup.series for one in ordered if one.findings or not one.invalid_because
     }
     return [one for one in ordered if newest.get((one.stage, one.case)) == one.setup.series]
+
+
+def to_publish(records: Sequence[Record]) -> list[Record]:
+    """Keep, for each case, the runs that the manual shows: those of `current`, completed within their release."""
+    shown: list[Record] = []
+    newest = current(records)
+    for (stage, case), setup in {(one.stage, one.case): one.setup for one in newest}.items():
+        own = [one for one in (records if setup.code else newest) if (one.stage, one.case) == (stage, case)]
+        shown += of_release(own, setup.release) if setup.code else own
+    return sorted(shown, key=lambda one: (number(one.setup.release), one.at))
+
+
+def of_release(runs: Sequence[Record], release: str) -> list[Record]:
+    """Return one case's newest complete series in a release, and every later run with a finding.
+
+    If a fix came before any series was complete, all runs of the release count together.
+    """
+    runs = sorted(
+        (one for one in runs if one.setup.code and one.setup.release == release), key=lambda one: one.at
+    )
+    subjects = {one.subject for one in runs}
+    for code in dict.fromkeys(one.setup.code for one in reversed(runs)):
+        series = [one for one in runs if one.setup.code == code]
+        valid, last = Counter(one.subject for one in series if not one.invalid_because), series[-1]
+        if all(valid[subject] >= runs_needed(last.stage, last.case) for subject in subjects):
+            return series + [one for one in runs if one.findings and one.at > last.at]
+    return runs

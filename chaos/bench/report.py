@@ -9,7 +9,7 @@ from chaos.bench import chart, records, tables
 from chaos.bench.plan import HEADLINE, HEADLINE_RUNS
 from chaos.bench.records import Record
 from chaos.files import write_atomically
-from chaos.report.results import ReportError
+from chaos.report.results import ReportError, number
 
 PAGE, CHART = "benchmark.md", "benchmark.svg"
 PUBLISHED, MANUAL = Path("results", "bench.jsonl"), Path("docs", "how-to", PAGE)
@@ -38,18 +38,16 @@ def page(shown: Sequence[Record]) -> str:
 
 
 def quoted(published: Sequence[Record]) -> list[Record]:
-    """Return the runs of the README's table: those of the newest code hash that has enough runs in every cell.
+    """Return the runs of the README's table: those of the newest release that has enough runs in every cell.
 
-    Until a code hash has them, these are the newest runs without one.
+    Until a release has them, these are the newest runs without a code hash.
     """
-    runs = sorted(
-        (one for one in published if one.case in HEADLINE.get(one.stage, ())), key=lambda one: one.at
-    )
-    for code in dict.fromkeys(one.setup.code for one in reversed(runs) if one.setup.code):
-        of_code = [one for one in runs if one.setup.code == code]
-        cells = (cell for *_, row in tables.headline_figures(of_code) for cell in row)
+    runs = [one for one in published if one.case in HEADLINE.get(one.stage, ())]
+    for release in sorted({one.setup.release for one in runs}, key=number, reverse=True):
+        shown = records.to_publish([one for one in runs if one.setup.code and one.setup.release == release])
+        cells = (cell for *_, row in tables.headline_figures(shown) for cell in row)
         if all(len(cell.times) >= HEADLINE_RUNS for cell in cells):
-            return of_code
+            return shown
     return records.current([one for one in runs if not one.setup.code])
 
 
@@ -57,10 +55,8 @@ def headline(published: Sequence[Record]) -> str:
     """Return the README's table, and what it was measured on."""
     shown = quoted(published)
     lost = sum(one.figures.get("lost") or 0 for one in shown)
-    codes = tables.each_once(map(tables.code_of, shown))
-    machines = "; ".join(dict.fromkeys(one.setup.processor for one in shown))
     more = f"[Method, all figures, and where Patroni is better]({MANUAL.as_posix()})."
-    measured = f"Measured with {codes} on kind ({machines}); lost writes: {lost:.0f}."
+    measured = f"Measured on {tables.origin_of(shown)}, with kind; lost writes: {lost:.0f}."
     return f"{tables.summary(shown)}\n\n{measured}{tables.failures(shown)} {more}\n"
 
 
@@ -82,7 +78,7 @@ def publish(new: Sequence[Record], root: Path) -> None:
     """
     known = records.read(root / PUBLISHED)
     merged = known + [one for one in new if one not in known]
-    if not (shown := records.current(merged)):
+    if not (shown := records.to_publish(merged)):
         raise ReportError(NOTHING)
     texts = {root / MANUAL: between_markers(root / MANUAL, page(shown))}
     if tables.summary(quoted(merged)):

@@ -33,6 +33,7 @@ from chaos.bench.plan import (
 )
 from chaos.bench.records import Record
 from chaos.checkers.gaps import quantile
+from chaos.origin import measured_on
 from chaos.report.results import MIN_RUNS_FOR_P95
 
 CLIENT_KINDS = {"connections": "new connections", "sessions": "open sessions", "http": "HTTP"}
@@ -267,9 +268,13 @@ def patroni_is_better(records: Sequence[Record]) -> list[str]:
     ]
 
 
-def code_of(record: Record) -> str:
-    """Name what a run measured: its code hash, or only its release if it has none."""
-    return f"code `{record.setup.code}`" if record.setup.code else f"release {record.setup.release}"
+def origin_of(records: Sequence[Record]) -> str:
+    """Name the releases, commits and processors that runs were measured on."""
+    releases = dict.fromkeys(one.setup.release for one in records)
+    return " and ".join(
+        measured_on(release, (one.setup.origin for one in records if one.setup.release == release))
+        for release in releases
+    )
 
 
 def each_once(texts: Iterable[str]) -> str:
@@ -292,10 +297,13 @@ def conditions(records: Sequence[Record]) -> str:
 
 
 def origins(records: Sequence[Record]) -> str:
-    """Name the code and the processor of each stage, and of each case if those differ within a stage."""
-    groups: dict[str, list[Record]] = {}
+    """Name the origin of each stage, and of each case if those differ within a stage."""
+    cases: dict[tuple[str, str], list[Record]] = {}
     for one in records:
-        groups.setdefault(f"{code_of(one)} ({one.setup.processor})", []).append(one)
+        cases.setdefault((one.stage, one.case), []).append(one)
+    groups: dict[str, list[Record]] = {}
+    for runs in cases.values():
+        groups.setdefault(origin_of(runs), []).extend(runs)
     origins_by_stage = Counter(stage for group in groups.values() for stage in {one.stage for one in group})
 
     def name(one: Record) -> str:

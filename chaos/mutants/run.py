@@ -1,7 +1,7 @@
 """`kube-flask chaos mutants`: verifies that the checkers detect each disabled safety mechanism.
 
 Each mutant takes three runs: the original platform with the fault (the control), the mutant without the fault, and the
-mutant with the fault. The original is then restored. Every outcome is added to results/mutants.jsonl, and each
+mutant with the fault. The original is then restored. The outcomes are in results/mutants.jsonl, and each
 mutant's last one is in results/mutants.md and build/chaos/mutants.json.
 
 A mutant is the platform with one safety mechanism disabled.
@@ -27,17 +27,19 @@ from chaos.checkers.verdict import Verdict
 from chaos.clients.scheduling import prefer_this_process
 from chaos.code_hash import deployed_code
 from chaos.experiment import Experiment, ExperimentError
-from chaos.files import append_atomically, write_atomically
+from chaos.files import write_atomically
 from chaos.mutants.deploy import Platform, RestoreError
 from chaos.mutants.table import MUTANTS, Mutant, experiment_of
+from chaos.origin import Origin
 from chaos.progress import FOUND, INVALID, PASSED, Progress, RunError, worst
-from chaos.report.results import ReportError
+from chaos.report.results import ReportError, number
 from chaos.restore_experiment import run_beside
 from chaos.run import run_experiment
 from chaos.settings import Settings, SettingsError, exclusive_lock
 from chaos.targets.kind import KindTarget
 from chaos.targets.target import TargetError, TargetFacts
 from cluster.settings import Settings as ClusterSettings
+from synth.settings import RELEASE
 
 SHARE = 0.15
 """The fraction of an experiment's clients that run. A mutant is killed only if enough writes are in flight."""
@@ -79,6 +81,14 @@ class MutantResult:
     took_s: float = 0.0
     code: str = ""
     """The code hash (chaos/code_hash.py), if the cluster was checked to run it with default settings."""
+    commit: str = ""
+    modified: bool = False
+    processor: str = ""
+
+    @property
+    def origin(self) -> Origin:
+        """The commit and the processor that it was measured on."""
+        return Origin(self.commit, self.modified, self.processor)
 
 
 def failed_checkers(verdict: Verdict) -> tuple[str, ...]:
@@ -118,7 +128,7 @@ def conclude(mutant: Mutant, runs: Iterator[Verdict]) -> MutantResult:
 
 def failed(mutant: Mutant, why: str) -> MutantResult:
     """Return the outcome of a mutant that could not be tried."""
-    return MutantResult(mutant.name, mutant.red, mutant.experiment, "error", why)
+    return MutantResult(mutant.name, mutant.red, mutant.experiment, "error", why, version=RELEASE)
 
 
 def _list(names: Iterable[str]) -> str:
@@ -141,6 +151,7 @@ class Trial:
         """Yield each mutant's outcome, errors included. Raises RestoreError if the original cannot be restored."""
         self._platform.restore()
         code = deployed_code(self._settings.cluster, self._progress.note) if self._is_published else ""
+        origin = Origin.of_checkout(self._settings.cluster.root)
         for mutant in mutants:
             began, self._invalid = time.monotonic(), []
             try:
@@ -149,7 +160,8 @@ class Trial:
             except (RunError, TargetError, ExperimentError) as error:
                 outcome = failed(mutant, " ".join(str(error).split()))
             why = outcome.why + "".join(f"; invalid run of {one}" for one in self._invalid)
-            yield replace(outcome, why=why, took_s=round(time.monotonic() - began, 1), code=code)
+            took_s = round(time.monotonic() - began, 1)
+            yield replace(outcome, why=why, took_s=took_s, code=code, **origin.to_json())
 
     def _runs(self, mutant: Mutant, deploy: Callable[[Mutant], None]) -> Iterator[Verdict]:
         """Perform the three runs for `conclude` lazily."""
@@ -218,7 +230,7 @@ def row(mutant: Mutant, outcome: MutantResult | None) -> str:
         columns = (
             outcome.word,
             outcome.why,
-            ", ".join(filter(None, (outcome.day, outcome.version, outcome.code))),
+            ", ".join(filter(None, (outcome.day, outcome.version, outcome.origin.label))),
         )
     cells = (mutant.name, mutant.safety, mutant.experiment, mutant.red, *columns)
     return "| " + " | ".join(cell.replace("|", "/") for cell in cells) + " |"
@@ -257,10 +269,21 @@ def write(root: Path, outcomes: Sequence[MutantResult], *, docs: bool) -> list[P
     write_atomically(root / JSON, json.dumps(known, indent=2) + "\n")
     if not docs:
         return [root / JSON]
-    append_atomically(root / LINES, "".join(json.dumps(asdict(outcome)) + "\n" for outcome in outcomes))
+    kept = recorded(root)
+    for outcome in outcomes:
+        kept = [*(old for old in kept if not replaces(outcome, old)), outcome]
+    write_atomically(root / LINES, "".join(json.dumps(asdict(outcome)) + "\n" for outcome in kept))
     page = root / DOCS
     write_atomically(page, merged(page.read_text() if page.exists() else "", outcomes))
     return [root / JSON, root / LINES, page]
+
+
+def replaces(new: MutantResult, old: MutantResult) -> bool:
+    """Return whether an outcome makes an earlier one unnecessary. A failure stays until the next release's verdict."""
+    if new.mutant != old.mutant or new.word == "error" or (old.code and not new.code):
+        return False
+    is_repeat = old.version == new.version and old.word == new.word == "killed"
+    return is_repeat or number(old.version) < number(new.version)
 
 
 def recorded(root: Path) -> list[MutantResult]:

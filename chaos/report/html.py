@@ -36,7 +36,7 @@ TYPICAL_FIGURE = "write_gap.pgpool"
 
 FORMAT = 1
 """Version of report.json."""
-OF_RUN = ("began", "valid", "invalid_because", "findings", "figures")
+OF_RUN = ("began", "valid", "invalid_because", "findings", "figures", "origin")
 TEMPLATES = Environment(
     loader=FileSystemLoader(Path(__file__).parent / "templates"),
     undefined=StrictUndefined,

@@ -12,8 +12,8 @@ import json
 import math
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, fields
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, fields
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -23,8 +23,9 @@ from chaos.checkers.judge import judge
 from chaos.checkers.verdict import CHECKERS, Finding
 from chaos.events import Run
 from chaos.experiment import Experiment, Objective
-from chaos.files import append_atomically
+from chaos.files import append_atomically, write_atomically
 from chaos.history import stream
+from chaos.origin import Origin
 
 MIN_RUNS_FOR_P95 = 20
 """With fewer runs than this, the p95 equals the maximum and says little."""
@@ -93,6 +94,7 @@ class Result:
     """For a round of a soak test: 1000 times the soak's seed, plus the round's number."""
     seconds: float | None = None
     """How long a round of a soak test took."""
+    origin: Origin = field(default_factory=Origin)
 
     @property
     def has_history(self) -> bool:
@@ -164,7 +166,7 @@ def result_of(history: Path, again: bool = False) -> Result:
 
 def of_verdict(raw: Mapping[str, Any], history: Path) -> Result:
     """Convert a verdict's JSON to a Result. Raises KeyError, TypeError or ValueError if it is malformed."""
-    known = {field.name for field in fields(Run)}
+    known = {key.name for key in fields(Run)}
     run = Run(**{key: value for key, value in raw["run"].items() if key in known})
     findings = [
         Finding(f["checker"], f["what"], int(f["count"]), tuple(f["examples"])) for f in raw["findings"]
@@ -192,6 +194,7 @@ def _result(
         path=path,
         seed=raw.get("seed"),
         seconds=raw.get("seconds"),
+        origin=Origin.from_json(raw),
     )
 
 
@@ -204,6 +207,14 @@ def add(results: Iterable[Result], file: Path) -> None:
     new = [_line(result) for result in unique(results) if result.run not in there]
     if new:
         append_atomically(file, "".join(new))
+
+
+def drop(file: Path, is_dropped: Callable[[Result], bool]) -> None:
+    """Remove runs from a results file, and leave the other lines as they are. Raises ReportError."""
+    runs = lines(file)
+    if any(map(is_dropped, runs)):
+        pairs = zip(runs, file.read_text().splitlines(keepends=True), strict=True)
+        write_atomically(file, "".join(line for run, line in pairs if not is_dropped(run)))
 
 
 def unique(results: Iterable[Result]) -> list[Result]:
@@ -246,6 +257,7 @@ def _line(result: Result) -> str:
     raw = {
         "began": result.began,
         **asdict(result.series),
+        **result.origin.to_json(),
         "cores": result.cores,
         "verdict": verdict,
         "invalid_because": result.invalid_because,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import argparse
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -18,9 +18,9 @@ import yaml
 from pydantic.dataclasses import dataclass
 
 from chaos.checkers.gaps import STEPS
-from chaos.code_hash import code_hash
 from chaos.experiment import Experiment, load, names
 from chaos.files import write_atomically
+from chaos.origin import measured_on
 from chaos.report import html
 from chaos.report.html import TEMPLATES, as_json, chosen, pictures, render, typical
 from chaos.report.results import (
@@ -28,9 +28,11 @@ from chaos.report.results import (
     Measured,
     Result,
     add,
+    drop,
     histories,
     is_results_file,
     lines,
+    number,
     result_of,
     seconds,
     summarise,
@@ -66,7 +68,7 @@ class Promise:
     tests: tuple[str, ...] = ()
     release: str = ""
     measured: str = ""
-    """What the tests measured in `release`. It is entered by hand, because tests write no results file."""
+    """What the tests measured in `release`, copied by hand from results/e2e-full.json."""
 
 
 def known() -> list[Promise]:
@@ -74,14 +76,28 @@ def known() -> list[Promise]:
     return [Promise(**raw) for raw in yaml.safe_load(FILE.read_text())]
 
 
+def by_release(results: Iterable[Result], experiments: Mapping[str, Experiment]) -> list[Measured]:
+    """Group runs into series that continue across the commits of a release, so that a fix voids no run.
+
+    Runs without a code hash stay apart, because their cluster may have had other settings.
+    """
+    pooled = (replace(run, series=replace(run.series, code=run.series.code and "any")) for run in results)
+    return summarise(pooled, experiments)
+
+
 def newest(measured: Sequence[Measured]) -> dict[str, Measured]:
-    """Return the series to publish for each experiment: the largest one on kind of the newest measured code."""
+    """Return the series to publish for each experiment: one on kind, of the newest release that has any.
+
+    A series with default settings comes first, and of those the largest.
+    """
+
+    def rank(each: Measured) -> tuple[list[int], int]:
+        return number(each.series.release), each.n if each.series.code else 0
+
     found: dict[str, Measured] = {}
-    for each in measured:
+    for each in sorted(measured, key=rank, reverse=True):
         if each.series.cluster == PUBLISHED_TARGET and each.series.profile != BASELINE and each.n:
-            first = found.setdefault(each.series.experiment, each)
-            if each.series.code and each.series.code == first.series.code and each.n > first.n:
-                found[each.series.experiment] = each
+            found.setdefault(each.series.experiment, each)
     return found
 
 
@@ -96,15 +112,14 @@ def _passed_runs(measured: Measured) -> str:
     return text
 
 
-def _code(measured: Measured) -> str:
-    """Return the measured code hash, or else the release without a development build's suffix."""
-    return f"`{measured.series.code}`" if measured.series.code else measured.series.release.split("+")[0]
+def _measured_on(measured: Measured) -> str:
+    return measured_on(measured.series.release, (run.origin for run in measured.runs))
 
 
 TEMPLATE_VARIABLES = {
     "sql": "write_gap.pgpool",
     "http": "write_gap.todos",
-    "code_of": _code,
+    "measured_on": _measured_on,
     "seconds": seconds,
 }
 
@@ -117,13 +132,10 @@ def _command(promise: Promise) -> str:
 
 
 def page(
-    measured: Sequence[Measured],
-    promises: Sequence[Promise],
-    experiments: Mapping[str, Experiment],
-    code: str,
+    results: Sequence[Result], promises: Sequence[Promise], experiments: Mapping[str, Experiment]
 ) -> str:
-    """Render docs/reference/results.md. It prefers a series of the code hash `code`, and then its largest."""
-    found = newest(sorted(measured, key=lambda each: each.series.code != code))
+    """Render docs/reference/results.md."""
+    found = newest(by_release(results, experiments))
     shown = {one.experiment: found[one.experiment] for one in promises if one.experiment in found}
     failovers = [
         each
@@ -138,7 +150,6 @@ def page(
     return TEMPLATES.get_template("results.md.j2").render(
         promises=promises,
         shown=shown,
-        code=code,
         unmeasured=[one.experiment for one in promises if one.experiment and one.experiment not in shown],
         failovers=failovers,
         steps=STEPS,
@@ -209,15 +220,23 @@ def write(measured: Sequence[Measured], experiments: Mapping[str, Experiment], f
 def publish(results: Sequence[Result], experiments: Mapping[str, Experiment], root: Path) -> None:
     """Add new runs on kind to the committed results file, and regenerate the pages from that file."""
     add((each for each in results if each.series.cluster == PUBLISHED_TARGET), root / LINES)
-    shown = summarise(lines(root / LINES), experiments)
+    _drop_replaced(root / LINES)
     write_atomically(
-        root / "docs" / "reference" / "results.md", page(shown, known(), experiments, code_hash(root))
+        root / "docs" / "reference" / "results.md", page(lines(root / LINES), known(), experiments)
     )
     for each in html.newest(summarise(results, experiments)):
         pictured = (each.series.experiment, each.series.cluster) == (PICTURED, PUBLISHED_TARGET)
         if pictured and (run := typical(_with_histories(each))):
             [picture] = pictures([("typical", run)], "failover", most=1, alone=True)
             write_atomically(root / "docs" / "images" / "failover.svg", picture.svg)
+
+
+def _drop_replaced(file: Path) -> None:
+    """Remove each experiment's runs of releases before the published one. Git history keeps them."""
+    published = {
+        name: number(one.series.release) for name, one in newest(by_release(lines(file), {})).items()
+    }
+    drop(file, lambda run: number(run.series.release) < published.get(run.series.experiment, []))
 
 
 def _with_histories(measured: Measured) -> Measured:

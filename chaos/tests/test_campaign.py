@@ -15,8 +15,9 @@ from chaos.checkers.verdict import Finding, Verdict
 from chaos.events import Run
 from chaos.experiment import Experiment, FaultStep
 from chaos.history import History, stream
+from chaos.origin import Origin
 from chaos.progress import Progress, RunError
-from chaos.report.results import Series, lines, series_of
+from chaos.report.results import Series, lines, result_of, series_of
 from chaos.run import described
 from chaos.targets.dsn import DsnTarget
 
@@ -49,6 +50,14 @@ def test_repeat_performs_only_the_missing_runs(campaign: Campaign) -> None:
     assert len(list(campaign.repeat(ending_in(GOOD), 3))) == 1
     assert not list(campaign.repeat(ending_in(), 3))
     assert [run.failed for run in campaign.finished()] == [False, True, False]
+
+
+def test_every_run_names_its_origin(campaign):
+    origin = Origin("a" * 40, True, "Test CPU, 2 cores")
+    campaign = replace(campaign, origin=origin)
+    [(history, _)] = campaign.repeat(ending_in(GOOD), 1)
+    campaign.save_unfinished(history, "The cluster stayed unhealthy.")
+    assert [run.origin for run in (result_of(history), *lines(campaign.lines))] == [origin] * 3
 
 
 def test_published_runs_count_once_and_their_file_is_not_written(campaign, tmp_path):

@@ -1,13 +1,11 @@
 """The pages say what results/ holds. No change to the product fails these tests."""
 
-import re
 from pathlib import Path
 
 from chaos.bench import records, report
 from chaos.code_hash import REGENERATE
 from chaos.experiment import load, names
 from chaos.report import results_page
-from chaos.report.results import summarise
 from prove import summary
 from prove.evidence import Recorded
 from prove.plan import Plan
@@ -26,14 +24,12 @@ def test_the_readme_shows_the_recorded_runs():
 
 
 def test_the_benchmark_and_results_pages_show_the_recorded_runs():
-    assert has(report.MANUAL, report.page(records.current(RECORDED.bench))), REMEDY
+    assert has(report.MANUAL, report.page(records.to_publish(RECORDED.bench))), REMEDY
     text = (ROOT / "docs/reference/results.md").read_text()
     experiments = {name: load(name) for name in names()}
-    [code] = re.findall(r"current code was `(\w+)`", text)
-    measured = summarise(RECORDED.experiments, experiments)
-    assert text == results_page.page(measured, results_page.known(), experiments, code), REMEDY
+    assert text == results_page.page(RECORDED.experiments, results_page.known(), experiments), REMEDY
 
 
 def test_the_summary_hides_no_failure():
     lines = (ROOT / summary.PAGE).read_text().splitlines()
-    assert set(summary.blemishes(Plan(RECORDED, RECORDED.newest_code() or "none", []))) <= set(lines), REMEDY
+    assert set(summary.blemishes(Plan(RECORDED, RECORDED.newest_release(), []))) <= set(lines), REMEDY

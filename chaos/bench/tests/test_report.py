@@ -71,7 +71,7 @@ def test_only_runs_of_one_code_hash_are_mixed_across_processors(code, is_mixed):
     assert records.current(both) == (both if is_mixed else both[1:])
 
 
-def test_the_readme_quotes_the_newest_complete_code_hash():
+def test_the_readme_quotes_the_newest_complete_release():
     figures = {
         DOWNTIME: {"downtime": 1},
         RECOVERY: {"outage.http": 3, "outage.sessions": 9, "return.slowest": 5, "return.failed": 2},
@@ -82,13 +82,34 @@ def test_the_readme_quotes_the_newest_complete_code_hash():
         for case in HEADLINE[stage]
         for who in (OURS, PATRONI)
     ]
-    first, second = ([record(*cell, replace(SETUP, code=code)) for cell in cells * 10] for code in "ab")
+    setups = replace(SETUP, code="a", commit="a" * 40), replace(SETUP, code="b", release="1.3.0")
+    first, second = ([record(*cell, setup) for cell in cells * 10] for setup in setups)
     assert report.quoted([*BOTH, *first[1:]]) == BOTH
     text = report.headline([*BOTH, *first, *second[1:]])
     assert "| standby's node cut off | recovery time | 9.00 s / 9.00 s (10) | 9.00 s / 9.00 s (10) |" in text
     assert text.count("(10)") == 18
     assert text.count("errors") == text.count("5.00 s (10); errors: 20") == 4
-    assert "Measured with code `a`" in text
+    assert "Measured on release 1.2.0, commit `aaaaaaaa` (Test CPU, 2 cores)" in text
+
+
+@pytest.mark.parametrize(
+    ("recorded", "shown"),
+    [
+        ("a" * 10 + "b" * 10, "b" * 10),
+        ("a" * 10 + "b", "a" * 10),
+        ("a" * 10 + "bB", "a" * 10 + "B"),
+        ("a" * 4 + "b" * 6, "a" * 4 + "b" * 6),
+    ],
+)
+def test_runs_of_several_commits_are_mixed_only_to_complete_a_series(recorded, shown):
+    """A letter is a run of that code, and a capital has a finding."""
+
+    def run(number, letter):
+        setup, found = replace(SETUP, code=letter.lower()), ("lost",) * letter.isupper()
+        return record("pod-lost", OURS, {}, setup=setup, findings=found, at=f"{number:02}", history=letter)
+
+    found = records.to_publish([run(*one) for one in enumerate(recorded)])
+    assert "".join(one.history for one in found) == shown
 
 
 @pytest.mark.parametrize(

@@ -20,9 +20,8 @@ def arguments_of(*arguments: str) -> argparse.Namespace:
 
 
 @pytest.fixture
-def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def root(tmp_path: Path) -> Path:
     """An empty repository with the folders that --publish writes to."""
-    monkeypatch.setattr(results_page, "code_hash", lambda root: "abc")
     (tmp_path / "docs").mkdir()
     return tmp_path
 
@@ -64,6 +63,18 @@ def test_only_publish_adds_the_recorded_runs_to_the_committed_results(root):
     for _ in range(2):
         assert report(root, arguments_of("--publish")) == 0
         assert [run.run for run in lines(root / results_page.LINES)] == ["chaos-1"]
+
+
+def test_publishing_drops_only_the_runs_that_a_later_release_has_replaced(root):
+    old = [result(number=n, experiment=name) for n, name in enumerate(("pod-lost", "drain", "node-cut"))]
+    new = [
+        result(number=4, release="0.2.0", findings=(LOST,)),
+        result(number=5, release="0.2.0"),
+        result(number=6, release="0.2.0", experiment="drain", valid=False),
+    ]
+    add([*old, *new], root / results_page.LINES)
+    assert report(root, arguments_of("--publish")) == 0
+    assert [run.run for run in lines(root / results_page.LINES)] == [run.run for run in (*old[1:], *new)]
 
 
 def test_a_results_file_at_the_old_location_loads_as_an_argument(root):

@@ -3,6 +3,7 @@ from pathlib import Path
 import pytest
 
 from chaos.experiment import names
+from chaos.origin import Origin
 from chaos.report.results import Result
 from chaos.report.results_page import COMMANDS, Promise, known, newest, page
 from chaos.report.tests.results import EXPERIMENTS, LOST, measured, result
@@ -12,7 +13,7 @@ ROOT = Path(__file__).parents[3]
 
 
 def row(*results: Result) -> list[str]:
-    text = page(measured(*results), [POD], EXPERIMENTS, "abc")
+    text = page(results, [POD], EXPERIMENTS)
     table = text[text.index("| promise") : text.index("## Sessions")]
     return [cell.strip() for cell in table.splitlines()[2].strip("|").split("|")]
 
@@ -21,7 +22,8 @@ def test_row_shows_passed_runs_and_downtime() -> None:
     runs = (result(gap, number=n) for n, gap in enumerate([2.0, 3.0, 9.0]))
     assert row(*runs) == [
         "A pod may vanish.",
-        "0.1.0 (older), fast, 0%",
+        "release 0.1.0",
+        "fast, 0%",
         "3 of 3",
         "3.0 / 9.0 s",
         "",
@@ -29,23 +31,23 @@ def test_row_shows_passed_runs_and_downtime() -> None:
         "`kube-flask chaos run pod-lost --repeats 20`",
     ]
     timed = (result(number=n, figures={"pace": pace}) for n, pace in enumerate([0.09, 0.03, 0.04]))
-    assert row(*timed)[1] == "0.1.0 (older), fast, 0%, 40 ms"
+    assert row(*timed)[2] == "fast, 0%, 40 ms"
 
 
 def test_row_highlights_failed_runs() -> None:
-    assert row(result(), result(number=2, findings=(LOST,)))[2] == "**1 of 2** (lost)"
+    assert row(result(), result(number=2, findings=(LOST,)))[3] == "**1 of 2** (lost)"
     invalid = result(number=2, valid=False, findings=(LOST,))
-    assert row(result(), invalid)[2] == "1 of 1; 1 invalid or unfinished (**lost**)"
+    assert row(result(), invalid)[3] == "1 of 1; 1 invalid or unfinished (**lost**)"
 
 
 def test_a_later_run_with_fewer_clients_does_not_replace_a_series() -> None:
     runs = (result(number=n, code="abc", clients=share) for n, share in enumerate((0.5, 0.5, 0.05)))
-    assert row(*runs)[2] == "2 of 2"
+    assert row(*runs)[3] == "2 of 2"
 
 
 @pytest.mark.parametrize("other", [{"cluster": "dsn"}, {"profile": "bitnami"}, {"valid": False}])
 def test_other_targets_the_baseline_profile_and_invalid_runs_are_not_listed(other: dict[str, object]) -> None:
-    text = page(measured(result(**other)), [POD], EXPERIMENTS, "abc")
+    text = page([result(**other)], [POD], EXPERIMENTS)
     assert "A pod may vanish." not in text
     assert "These experiments have no figures yet: pod-lost." in text
 
@@ -55,9 +57,12 @@ def test_an_old_release_that_is_measured_again_is_not_published() -> None:
     assert newest(measured(new, again))["pod-lost"].series.release == "0.10.0"
 
 
-def test_the_current_code_is_shown_although_another_was_measured_later() -> None:
-    runs = measured(result(code="abc"), result(number=2, code="other"))
-    assert "| A pod may vanish. | `abc`, fast" in page(runs, [POD], EXPERIMENTS, "abc")
+def test_a_series_continues_after_a_fix_but_not_with_other_settings() -> None:
+    before = result(code="abc", findings=(LOST,), origin=Origin("a" * 40, False, "CPU"))
+    after = result(number=2, code="other", origin=Origin("b" * 40, True, "CPU"))
+    _, origin, _, passed, *_ = row(before, after, result(number=3))
+    assert origin == "release 0.1.0, commits `aaaaaaaa`, `bbbbbbbb` with uncommitted changes (CPU)"
+    assert passed == "**1 of 2** (lost)"
 
 
 @pytest.mark.parametrize("promise", known(), ids=lambda promise: promise.experiment or promise.promise)
