@@ -11,11 +11,10 @@ from cluster.install.objects import Key, Object
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.diagnosis import Problem
 from synth.settings import Pods, Settings, Toleration
+from synth.settings.kubernetes_versions import NEWEST, OLDEST
 
 __all__ = ["Facts", "applicable", "eligible_nodes", "inspect", "problems", "suggestions"]
 
-OLDEST, NEWEST = 33, 37
-"""The minor versions of Kubernetes that the manual names."""
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 VERBS = ("get", "create", "patch")
 """What a server-side apply needs. An object that exists needs no `create`."""

@@ -23,14 +23,17 @@ def test_a_chart_needs_a_folder(capsys, out, message):
 
 
 @pytest.mark.full
-def test_a_chart_is_rewritten_without_stale_files_or_a_namespace(tmp_path, monkeypatch):
+def test_a_chart_is_rewritten_without_stale_files_or_a_namespace(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     options, chart = (
         ["--format=helm", "--set=name=shop", "--set=namespace=web"],
         tmp_path / "charts/shop-kube-flask",
     )
     assert main(options) == 0
-    assert main([*options, "--set=todo.enabled=false"]) == 0
+    assert "images.registry is not set" in capsys.readouterr().err
+    assert main([*options, "--set=todo.enabled=false", "--set=images.registry=registry.example/db"]) == 0
+    assert "images.registry is not set" not in capsys.readouterr().err
+    assert yaml.safe_load((chart / "Chart.yaml").read_text())["kubeVersion"] == ">=1.33.0-0"
     files = json.loads((chart / "index.json").read_text())["files"]
     assert sorted(f"manifests/{one.name}" for one in (chart / "manifests").iterdir()) == files
     assert not any("todo" in name for name in files)
