@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import argparse
+import re
 import sys
 import tempfile
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import yaml
@@ -35,8 +37,8 @@ def parser(program: str) -> argparse.ArgumentParser:
     """Return the parser of the arguments."""
     found = argparse.ArgumentParser(
         prog=program,
-        description="Write my.yaml from a release of Bitnami's postgresql-ha chart, and list each of its values as "
-        "translated, unnecessary or unsupported. No password is written or printed, and no cluster is changed.",
+        description="Write my.yaml from a release of Bitnami's postgresql-ha chart, and list what can stop the "
+        "migration, and what became of each value. No password is written or printed, and no cluster is changed.",
         allow_abbrev=False,
     )
     add = found.add_argument
@@ -45,8 +47,8 @@ def parser(program: str) -> argparse.ArgumentParser:
         nargs="*",
         type=Path,
         metavar="FILE",
-        help="values of the chart or of a parent chart, an Argo CD Application or a Flux HelmRelease; "
-        "later files override earlier ones",
+        help="values of the chart or of a parent chart, an Argo CD Application, a Flux HelmRelease, or the output of "
+        "`helm template`; later files override earlier ones",
     )
     add(
         "--release",
@@ -56,6 +58,14 @@ def parser(program: str) -> argparse.ArgumentParser:
     )
     add("-n", "--namespace", default="", metavar="NAME", help="the release's namespace")
     add("--key", metavar="KEY", help="the dotted key of the chart's values, if it is not found; . is the top")
+    add(
+        "--chart-version",
+        type=_version,
+        default="",
+        metavar="VERSION",
+        help="the version of postgresql-ha, if the files do not give it; `helm list` shows it",
+    )
+    add("--all", action="store_true", help="also list the values that need no setting")
     add("--context", metavar="NAME", help="the kubeconfig context; needed if there are several")
     add("--kubeconfig", type=Path, metavar="FILE", help="the kubeconfig file")
     add(
@@ -67,6 +77,12 @@ def parser(program: str) -> argparse.ArgumentParser:
     )
     add("--force", action="store_true", help="replace that file if it exists")
     return found
+
+
+def _version(text: str) -> str:
+    if text and not re.fullmatch(r"\d{1,2}(\.\d{1,3}){0,2}", text):
+        raise argparse.ArgumentTypeError("write a version such as 14.3.7")
+    return text
 
 
 def main(argv: Sequence[str] | None = None, program: str = "kube-flask import") -> int:
@@ -95,7 +111,7 @@ def main(argv: Sequence[str] | None = None, program: str = "kube-flask import") 
         return 2
     file = MY_YAML if is_stdout else args.out
     stream = sys.stderr if is_stdout else sys.stdout
-    lines = typed(report(draft, warnings, next_steps(draft, file))) + (
+    lines = typed(report(draft, warnings, next_steps(draft, file), lists_all=args.all)) + (
         "" if is_stdout else f"\n\nimport: wrote {file}"
     )
     print(
@@ -107,8 +123,10 @@ def main(argv: Sequence[str] | None = None, program: str = "kube-flask import") 
 
 def _release(args: argparse.Namespace) -> Release:
     if args.files:
-        return release_in(args.files, args.release, args.namespace, args.key)
-    return live.live_release(live.connect(args.kubeconfig, args.context), args.release, args.namespace)
+        found = release_in(args.files, args.release, args.namespace, args.key)
+    else:
+        found = live.live_release(live.connect(args.kubeconfig, args.context), args.release, args.namespace)
+    return replace(found, version=args.chart_version or found.version)
 
 
 def _synthesized(draft: Draft) -> list[str]:

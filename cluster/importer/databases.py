@@ -50,8 +50,6 @@ def translate_databases(draft: Draft) -> dict[str, str]:
     key, limit = draft.number("postgresql.dbUserConnectionLimit")
     if limit:
         draft.set(f"roles.{role}.connections", limit, key)
-    if draft.release.text("global.postgresql.repmgrDatabase", "postgresql.repmgrDatabase") == source:
-        draft.notes.append(f"The database {source} also holds repmgr's tables, which must not be copied.")
     _custom_users(draft)
     found = {name: source} | _scripts(draft, role)
     for other, attributes in draft.value("roles").items():

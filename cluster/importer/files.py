@@ -10,6 +10,7 @@ from typing import Any
 from cluster.importer import workloads
 from cluster.importer.documents import is_object, read_documents
 from cluster.importer.gitops import Declared, declared_releases
+from cluster.importer.other_tools import LIVE, advice_for_document, advice_for_file
 from cluster.importer.release import CHART, Release
 from cluster.importer.subchart import TOP, find_key, values_at
 from cluster.importer.values import at, items, merged, text
@@ -17,12 +18,10 @@ from synth.settings.sources import UsageError
 
 __all__ = ["release_in"]
 
-LIVE = "or read the running release with --release NAME --namespace NAMESPACE and no file"
-
 
 def release_in(files: Sequence[Path], name: str = "", namespace: str = "", key: str | None = None) -> Release:
     """Return the release that the files describe. The other arguments are the options. Raises UsageError."""
-    documents = [one for file in files for one in read_documents(file)]
+    documents, advice = _documents(files)
     objects = [one for one in documents if is_object(one)]
     layers = [one for one in documents if not is_object(one)]
     origin = ", ".join(map(str, files))
@@ -39,15 +38,39 @@ def release_in(files: Sequence[Path], name: str = "", namespace: str = "", key: 
             release for one in declared if (release := _release(one, layers, chart, key, len(declared) == 1))
         ]
     found = [one for one in found if one.name == name] or found
+    if len({one.name for one in found}) == 1:
+        found = [one for one in found if one.namespace == namespace] or found
     if len(found) > 1:
-        names = " and ".join(one.name for one in found)
-        raise UsageError(f"{origin}: has the releases {names}; choose one with --release")
+        raise UsageError(f"{origin}: {_choice(found)}")
+    if advice and not any(one.values or one.version for one in found):
+        raise UsageError(advice[0])
     if not found:
         raise UsageError(
             f"{origin}: has no values of Bitnami's postgresql-ha chart; add its parent chart's values.yaml, name their "
-            f"place with --key (`{TOP}` for the top), {LIVE}"
+            f"place with --key (`{TOP}` for the top), or {LIVE}"
         )
     return replace(found[0], name=name or found[0].name, namespace=namespace or found[0].namespace)
+
+
+def _documents(files: Sequence[Path]) -> tuple[list[Mapping[Any, Any]], list[str]]:
+    """Return the documents that can describe a release, and an error message for each one of another tool."""
+    documents, messages = [], []
+    for file in files:
+        if advice := advice_for_file(file):
+            raise UsageError(f"{file}: {advice}")
+        for one in read_documents(file):
+            if advice := advice_for_document(one):
+                messages.append(f"{file}: {advice}")
+            else:
+                documents.append(one)
+    return documents, messages
+
+
+def _choice(releases: Sequence[Release]) -> str:
+    if len({one.name for one in releases}) > 1:
+        return f"has the releases {' and '.join(one.name for one in releases)}; choose one with --release"
+    namespaces = " and ".join(one.namespace for one in releases)
+    return f"has the release {releases[0].name} in the namespaces {namespaces}; choose one with --namespace"
 
 
 def _release(
@@ -76,7 +99,9 @@ def _release(
         return None
     if declared.files and not layers and (key is not None or is_alone):
         missing = ", ".join(declared.files)
-        raise UsageError(f"{declared.origin}: takes values from {missing}; add them as further files, {LIVE}")
+        raise UsageError(
+            f"{declared.origin}: takes values from {missing}; add them as further files, or {LIVE}"
+        )
     if key is None:
         return None
     own_version = text(at(chart, "version")) if at(chart, "name") == CHART else ""
@@ -97,7 +122,7 @@ def _notes(declared: Declared, *, is_subchart: bool, has_defaults: bool) -> tupl
     if is_subchart and not has_defaults:
         notes.append(
             "The parent chart's own values.yaml may set the user, the database and more. Unless you gave it as the "
-            f"first file, do so (`helm show values CHART`), {LIVE}."
+            f"first file, do so (`helm show values CHART`), or {LIVE}."
         )
     return tuple(notes)
 

@@ -9,6 +9,8 @@ from typing import Any
 
 from cluster.importer.documents import parse_values
 from cluster.importer.values import at, child, items, mapping, merged, nested, text
+from synth.settings.input_limits import MAX_DEPTH, TOO_DEEP
+from synth.settings.sources import UsageError
 
 __all__ = ["Declared", "declared_releases"]
 
@@ -31,12 +33,27 @@ class Declared:
 
 def declared_releases(documents: Sequence[Mapping[Any, Any]]) -> Iterator[Declared]:
     """Yield the releases that these Kubernetes objects declare. Raises UsageError."""
+    documents = _with_patches(documents)
     for one in documents:
         if one["kind"] == "Application":
             sources = items(at(one, "spec.sources")) or [at(one, "spec.source")]
             yield from (_argo_cd(one, source) for source in sources if _may_be_chart(mapping(source)))
         elif one["kind"] == "HelmRelease":
             yield _flux(one, documents)
+
+
+def _with_patches(documents: Sequence[Mapping[Any, Any]]) -> list[Mapping[Any, Any]]:
+    """Merge each object into an earlier one of its name, as Kustomize does. Either may leave the namespace out."""
+    by_name: dict[tuple[str, str], list[Mapping[Any, Any]]] = {}
+    for one in documents:
+        earlier = by_name.setdefault((text(one["kind"]), text(at(one, "metadata.name"))), [])
+        for index, base in enumerate(earlier):
+            if len({text(at(each, "metadata.namespace")) for each in (base, one)} - {""}) < 2:
+                earlier[index] = merged(base, one)
+                break
+        else:
+            earlier.append(one)
+    return [one for objects in by_name.values() for one in objects]
 
 
 def _may_be_chart(source: Mapping[Any, Any]) -> bool:
@@ -61,16 +78,17 @@ def _argo_cd(application: Mapping[Any, Any], source: Mapping[Any, Any]) -> Decla
         # A folder's name need not be that of its chart.
         chart="" if is_in_git else chart,
         version="" if is_in_git else text(source.get("targetRevision")),
-        values=_with_parameters(inline, items(helm.get("parameters"))),
+        values=_with_parameters(inline, items(helm.get("parameters")), origin),
         files=tuple(files),
     )
 
 
-def _with_parameters(values: Mapping[Any, Any], parameters: Sequence[Any]) -> dict[Any, Any]:
+def _with_parameters(values: Mapping[Any, Any], parameters: Sequence[Any], origin: str) -> dict[Any, Any]:
     r"""Apply parameters as `helm --set` does: `\.` is a dot within a name, and `[0]` is an item of a list."""
     found = merged(values)
     for one in map(mapping, parameters):
         steps = re.findall(r"\[\d{1,3}\]|(?:\\\.|[^.\[])+", text(one.get("name")))
+        _require_shallow(steps, f"{origin}: a parameter")
         value: Any = text(one.get("value"))
         if not one.get("forceString"):
             is_number = re.fullmatch(r"0|[1-9]\d{0,14}", value)
@@ -80,6 +98,11 @@ def _with_parameters(values: Mapping[Any, Any], parameters: Sequence[Any]) -> di
         if steps and not steps[0].startswith("["):
             found = _set(found, steps, value)
     return found
+
+
+def _require_shallow(steps: Sequence[str], what: str) -> None:
+    if len(steps) > MAX_DEPTH:
+        raise UsageError(f"{what} {TOO_DEEP}")
 
 
 def _set(tree: Any, steps: Sequence[str], value: Any) -> Any:
@@ -105,6 +128,7 @@ def _flux(release: Mapping[Any, Any], documents: Sequence[Mapping[Any, Any]]) ->
         elif data is None:
             files += [] if reference.get("optional") else [f"the ConfigMap {source}"]
         elif path:
+            _require_shallow(path.split("."), f"the HelmRelease {name}: a targetPath")
             targeted.append(nested(path, data))
         else:
             layers.append(parse_values(data, f"the ConfigMap {source}"))

@@ -18,6 +18,7 @@ OLDEST_SOURCE = 13
 """The oldest major version from which `move` copies."""
 OWN_NAMES = ("postgres", "pgpool", "backup", "kube-flask")
 """Names of kube-flask's objects that the chart's service account or a Secret could have too."""
+REPMGR_DATABASE = ("global.postgresql.repmgrDatabase", "postgresql.repmgrDatabase")
 DUMP = "copy the data with a dump (docs/how-to/bitnami.md)"
 
 
@@ -35,6 +36,11 @@ def translate_migration(draft: Draft, databases: Mapping[str, str]) -> None:
     _passwords(draft)
     if (release.major or OLDEST_SOURCE) < OLDEST_SOURCE:
         draft.notes.append(f"PostgreSQL {release.major} is too old for `move`; {DUMP}.")
+    elif (shared := release.text(*REPMGR_DATABASE)) in databases.values():
+        draft.notes.append(
+            f"The database {shared} also holds repmgr's tables and sessions, so `move` cannot switch it; {DUMP}, "
+            "and add --exclude-schema=repmgr to pg_dump."
+        )
     else:
         _move(draft, databases)
         draft.notes += _forwarder_notes(release.values)

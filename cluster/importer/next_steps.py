@@ -23,6 +23,10 @@ AS_DEPENDENCY = (
     "postgresql-ha must be a dependency of your own chart, with the same release name. Put the values below under\n"
     "its name."
 )
+TWO_PRIMARIES = (
+    "Warning: the restart in step 1 can leave the old database with two primaries, and lose writes. For data that\n"
+    f"matters, use a dump instead; see {BITNAMI_PAGE}."
+)
 RETENTION = "persistentVolumeClaimRetentionPolicy"
 IF_ENABLED = (
     ("metrics.enabled", "metrics.enabled", False),
@@ -47,6 +51,7 @@ def next_steps(draft: Draft, file: Path) -> list[str]:
     return [
         *images,
         *parent,
+        TWO_PRIMARIES,
         f"1. Add the chart that `kube-flask synth --format helm{option}` writes. Add these values to the old chart,",
         "   which restarts its instances:",
         _block(draft, source_values(draft)),
@@ -55,7 +60,7 @@ def next_steps(draft: Draft, file: Path) -> list[str]:
         f"2. Set move.switch to true in {file}, write the chart again, and add this value to the old chart:",
         _block(draft, {"pgpool": {"replicaCount": 0}}),
         *_application(draft),
-        f'   Wait until this shows the phase "switched": {command} --json',
+        f'   Wait until this shows the phase "switched": {command} --wait',
         f"3. Save the Secret {draft.release.secret}, and disable the old chart. Do not run `helm uninstall`.",
         f"   Remove {' and '.join(_temporary(draft))} from {file}, and write the chart again.",
         f"{BITNAMI_PAGE} explains each step and its way back.",

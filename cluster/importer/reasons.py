@@ -43,6 +43,7 @@ UNSUPPORTED = {
     r"metrics\.customMetrics": "the exporter runs only its built-in queries",
     r"metrics\.serviceMonitor\.(relabelings|metricRelabelings)": PATCH,
     r"serviceAccount\.annotations": "for a cloud identity, set backup.identity",
+    r"global\.compatibility\.openshift": "the pods always run as user 999; see docs/how-to/delivery.md#openshift",
     r"extraDeploy|ingress": "keep these objects in a chart of your own",
     r"backup\.cronjob\.storage\.(existingClaim|storageClass)": "backups get a new volume of storage.class_name",
 }
@@ -105,6 +106,8 @@ def judge(values: Mapping[Any, Any], key: str, value: Any) -> tuple[Verdict, str
             return "unnecessary", "its feature is not enabled"
     if (key, value) == ("global.imageRegistry", "docker.io"):
         around = ["image"]
+    if key.startswith("global.compatibility.") and value != "force":
+        around = ["global.compatibility"]
     if key.startswith("witness."):
         around = ["witness"]
     for one in around:

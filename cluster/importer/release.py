@@ -27,8 +27,10 @@ DEFAULTS = {
     "backup.cronjob.storage.size": "8Gi",
 }
 """The defaults of chart 16.3 and its images that decide a setting."""
-OLD_MAJOR, OLD_MAJOR_UNTIL = 11, (9, 0, 0)
-"""Before that version of the chart, its default image had a PostgreSQL that is too old for a move."""
+DEFAULT_MAJOR_SINCE = {15: 17, 12: 16, 10: 15, 9: 14, 0: 11}
+"""The PostgreSQL of the chart's default image, by the first major version of the chart that has it."""
+SUPERUSER_PASSWORD_SINCE = (15, 3, 16)
+"""Some earlier charts give `postgres` a password only if the values name one."""
 EXISTING_SECRET = ("global.postgresql.existingSecret", "postgresql.existingSecret")
 SHORT_SECRET_KEYS_SINCE = (10, 0, 6)
 TEMPLATE = re.compile(r"\{\{-? *\$?\.Release\.(Name|Namespace) *-?\}\}")
@@ -50,6 +52,8 @@ class Release:
     version: str = ""
     selector: Mapping[str, str] | None = None
     """The selector of pgpool's Service, if it was read rather than derived."""
+    sets_superuser_password: bool | None = None
+    """Whether the pods get a password for `postgres`, if they were read."""
     notes: tuple[str, ...] = ()
     """What the user must check about the input."""
 
@@ -107,6 +111,23 @@ class Release:
         return f"postgresql-{key}" if self._version and self._version < SHORT_SECRET_KEYS_SINCE else key
 
     @property
+    def may_lack_superuser_password(self) -> bool:
+        """Whether `postgres` may have no password, although the Secret has one for it."""
+        if self.user == "postgres":
+            return False
+        if self.sets_superuser_password is not None:
+            return not self.sets_superuser_password
+        is_given = self.text(
+            *EXISTING_SECRET, "global.postgresql.postgresPassword", "postgresql.postgresPassword"
+        )
+        return not is_given and self._version < SUPERUSER_PASSWORD_SINCE
+
+    @property
+    def has_version(self) -> bool:
+        """Whether the chart's version is known."""
+        return bool(self._version)
+
+    @property
     def _version(self) -> tuple[int, ...]:
         """The chart's version as numbers. A range such as `14.x` counts as its newest version."""
         found = re.match(r"[\^~=v ]*(\d{1,4})(?:\.(\d{1,4}))?(?:\.(\d{1,4}))?", self.version)
@@ -117,10 +138,12 @@ class Release:
 
     @property
     def major(self) -> int | None:
-        """The major version of PostgreSQL, if the image's tag gives it or the chart is very old."""
+        """The major version of PostgreSQL, if the image's tag or the chart's version gives it."""
         if tag := re.match(r"(\d\d)\b", self.text("postgresql.image.tag", "postgresqlImage.tag")):
             return int(tag[1])
-        return OLD_MAJOR if () < self._version < OLD_MAJOR_UNTIL else None
+        if not self._version:
+            return None
+        return next(major for since, major in DEFAULT_MAJOR_SINCE.items() if self._version[0] >= since)
 
 
 def _shortened(name: str) -> str:

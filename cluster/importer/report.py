@@ -7,6 +7,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 
 from cluster.importer.draft import Draft, Entry, Remark, Verdict
+from cluster.importer.prerequisites import prerequisites
 from cluster.importer.reasons import judge
 from cluster.importer.values import at, leaves, parents
 
@@ -26,24 +27,32 @@ def remarks_of(draft: Draft) -> list[Remark]:
     return list(dict.fromkeys(found))
 
 
-def report(draft: Draft, warnings: Sequence[str], steps: Sequence[str]) -> str:
-    """Return the report. What needs the user's attention comes last, where a terminal still shows it."""
+def report(draft: Draft, warnings: Sequence[str], steps: Sequence[str], *, lists_all: bool = False) -> str:
+    """Return the report, beginning with what can stop the migration. `lists_all` adds the unnecessary values."""
     release, remarks = draft.release, remarks_of(draft)
     translated = [_translated(draft, name, one) for name, one in draft.entries.items() if one.keys or one.why]
     sections = {
-        "Unnecessary": list(_by_reason(remarks, "unnecessary")),
-        "Translated": translated,
+        "Check": [_bullet(one) for one in (*prerequisites(draft), *release.notes, *draft.notes, *warnings)],
         "Unsupported": list(_by_reason(remarks, "unsupported")),
-        "Check": [_wrapped(one, "- ", "  ") for one in (*release.notes, *draft.notes, *warnings)],
+        "Translated": translated,
         "Next steps": list(steps),
+        "Unnecessary": list(_by_reason(remarks, "unnecessary")) if lists_all else [],
     }
     place = f" under {release.key}" if release.key else ""
     parts = [f"import: read postgresql-ha's values{place} from {release.origin}"]
     parts += [
         f"{title}:\n" + textwrap.indent("\n".join(lines), "  ") for title, lines in sections.items() if lines
     ]
+    if not lists_all and (count := len({one.key for one in remarks if one.verdict == "unnecessary"})):
+        parts.append(f"Unnecessary: {count} of the values; --all lists them, with the reasons.")
     # Keys are the user's text, and must not reach the terminal as control sequences.
     return "".join(one if one.isprintable() or one == "\n" else "?" for one in "\n\n".join(parts))
+
+
+def _bullet(message: str) -> str:
+    """Wrap a message's first line. Further lines are a command, which must stay in one piece."""
+    first, *command = message.split("\n")
+    return "\n  ".join([_wrapped(first, "- ", "  "), *command])
 
 
 def _translated(draft: Draft, setting: str, entry: Entry) -> str:

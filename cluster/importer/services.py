@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
+from typing import Any
 
 from cluster.importer.draft import Draft
 from cluster.importer.pods import metadata
-from cluster.importer.values import at, is_on, text
+from cluster.importer.values import at, is_on, mapping, text
 from synth.settings import Settings
 from synth.settings.postgres import MIN_STORAGE
 from synth.settings.quantity import MEMORY, memory_bytes
@@ -17,6 +19,8 @@ CLAIMS_ADDRESS = re.compile(
     r"hostname|-name\b|label-name|ip-?address|ips?\"|ipv[46]|eip-alloc", re.IGNORECASE
 )
 """Annotations that bind a load balancer to an address or a name, which only one Service can have."""
+POLICY_IS_ON = {"networkPolicy": False, "pgpool.networkPolicy": True, "postgresql.networkPolicy": True}
+"""The chart's NetworkPolicies, and whether it creates each by default."""
 
 
 def translate_services(draft: Draft) -> None:
@@ -92,20 +96,23 @@ def _service(draft: Draft) -> None:
 def _network_policies(draft: Draft) -> None:
     """Translate policies that restrict clients. Those that admit every client are the chart's default."""
     values = draft.release.values
-    for key, default in (
-        ("networkPolicy", False),
-        ("pgpool.networkPolicy", True),
-        ("postgresql.networkPolicy", True),
-    ):
-        is_enabled = at(values, f"{key}.enabled")
-        if (
-            is_on(default if is_enabled is None else is_enabled)
-            and text(at(values, f"{key}.allowExternal")) == "false"
-        ):
-            draft.set("network.policies", "all", key, why="list the clients' namespaces in network.clients")
-            if namespace := draft.value("namespace"):
-                draft.set("network.clients", [namespace], key)
-            draft.notes.append(f"The chart's {key} must admit kube-flask's pods during the move.")
+    closed = [key for key in POLICY_IS_ON if _is_closed(values, key)]
+    if not closed:
+        return
+    draft.set("network.policies", "all", *closed, why="list the clients' namespaces in network.clients")
+    if namespace := draft.value("namespace"):
+        draft.set("network.clients", [namespace], *closed)
+    for key in closed:
+        draft.notes.append(f"The chart's {key} must admit kube-flask's pods during the move.")
+        if labels := mapping(at(values, f"{key}.ingressNSMatchLabels")):
+            selector = ",".join(f"{name}={text(value)}" for name, value in labels.items())
+            draft.notes.append(f"Add the namespaces with the labels {selector} to network.clients.")
+
+
+def _is_closed(values: Mapping[Any, Any], policy: str) -> bool:
+    is_enabled = at(values, f"{policy}.enabled")
+    exists = POLICY_IS_ON[policy] if is_enabled is None else is_on(is_enabled)
+    return exists and text(at(values, f"{policy}.allowExternal")) == "false"
 
 
 def _monitoring(draft: Draft) -> None:

@@ -27,6 +27,7 @@ VARIABLES = {
         "POSTGRESQL_POSTGRES_CONNECTION_LIMIT": "postgresql.postgresConnectionLimit",
         "POSTGRESQL_PORT_NUMBER": "postgresql.containerPorts.postgresql",
         "POSTGRESQL_SHARED_PRELOAD_LIBRARIES": "postgresql.sharedPreloadLibraries",
+        "REPMGR_DATABASE": "postgresql.repmgrDatabase",
         "REPMGR_PGHBA_TRUST_ALL": "postgresql.pgHbaTrustAll",
         "POSTGRESQL_ENABLE_TLS": "postgresql.tls.enabled",
         **{variable: key for key, (variable, _) in PARAMETER_KEYS.items()},
@@ -110,6 +111,9 @@ def release_of(
         namespace=text(at(stateful_set, "metadata.namespace")),
         version=chart[2] if chart else "",
         selector=mapping(at(service, "spec.selector")),
+        sets_superuser_password=any(
+            name.startswith("POSTGRES_POSTGRES_PASSWORD") for name in _variables(stateful_set)
+        ),
         notes=("NetworkPolicies, ServiceMonitors and extra volumes were not read.",),
     )
 

@@ -58,3 +58,11 @@ def test_a_patch_that_synth_refuses_is_left_out(capsys):
     assert command.main(["values.yaml", *NAMES]) == 0
     assert list(load(file=Path("my.yaml")).patches) == ["StatefulSet/postgres"]
     assert "pgpool.affinity.nodeAffinity: " in capsys.readouterr().out.partition("Unsupported:")[2]
+
+
+@pytest.mark.usefixtures("without_manifests")
+def test_the_charts_version_selects_the_secrets_keys(capsys):
+    assert command.main(["values.yaml", "--out", "-", "--chart-version", "9.4", *NAMES]) == 0
+    assert yaml.safe_load(capsys.readouterr().out)["move"]["secret_key"] == "postgresql-password"
+    with pytest.raises(SystemExit, match="2"):
+        command.main(["values.yaml", "--chart-version", "latest"])

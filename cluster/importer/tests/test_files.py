@@ -140,7 +140,7 @@ def test_a_helm_release_merges_its_config_maps(read):
 
 def test_one_of_several_releases_is_chosen_by_name(read):
     texts = [
-        spec(HELM_RELEASE, f"releaseName: {name}\nchartRef: {{name: postgresql-ha}}\nvalues: {{a: {name}}}")
+        spec(HELM_RELEASE.replace("git", name), f"chartRef: {{name: postgresql-ha}}\nvalues: {{a: {name}}}")
         for name in ("one", "two")
     ]
     with pytest.raises(UsageError, match="has the releases one and two; choose one with --release"):
@@ -168,3 +168,60 @@ def test_other_files_are_refused_without_quoting_them(read, text, message):
     with pytest.raises(UsageError, match=message) as raised:
         read(text)
     assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize("patch_metadata", ["{name: git, namespace: flux}", "{name: git}"])
+@pytest.mark.parametrize("name", ["", "orders"])
+def test_a_kustomize_patch_is_merged_into_its_release(read, patch_metadata, name):
+    base = spec(
+        HELM_RELEASE, f"releaseName: orders\nchart: {{spec: {{chart: postgresql-ha}}}}\nvalues: {OWN}"
+    )
+    head = HELM_RELEASE.replace("{name: git, namespace: flux}", patch_metadata)
+    patch = spec(head, "values: {persistence: {size: 50Gi}}")
+    release = read(base, patch, "{kind: Kustomization, resources: [a]}", name=name)
+    assert (release.name, release.namespace) == ("orders", "flux")
+    assert release.values == {"postgresql": {"replicaCount": 5}, "persistence": {"size": "50Gi"}}
+
+
+def test_releases_of_one_name_are_chosen_by_their_namespace(read):
+    first = spec(HELM_RELEASE, f"values: {OWN}")
+    second = first.replace("namespace: flux", "namespace: web").replace("5", "7")
+    with pytest.raises(UsageError, match="namespaces flux and web; choose one with --namespace"):
+        read(first, second, name="git")
+    assert at(read(first, second, namespace="web").values, "postgresql.replicaCount") == 7
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "advice"),
+    [
+        (
+            "kustomization.yaml",
+            "{kind: Kustomization, helmCharts: [{name: a}]}",
+            "kustomize build --enable-helm",
+        ),
+        ("helmfile.yaml", "releases: [{name: a, chart: bitnami/postgresql-ha}]", "helmfile template"),
+        (
+            "k3s.yaml",
+            "{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: a}}",
+            "helm template",
+        ),
+        ("main.tf", 'resource "helm_release" "a" {\n  name = "a"\n}', "Terraform file; read the running"),
+    ],
+)
+def test_another_tools_file_is_refused_with_what_to_pass_instead(tmp_path, file, text, advice):
+    (tmp_path / file).write_text(text)
+    with pytest.raises(UsageError, match=advice):
+        release_in([tmp_path / file])
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        spec(APPLICATION, "source: {chart: postgresql-ha, helm: {parameters: [{value: x, name: DEEP}]}}"),
+        spec(HELM_RELEASE, "valuesFrom: [{kind: ConfigMap, name: a, targetPath: DEEP}]")
+        + "\n---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, data: {values.yaml: x}}",
+    ],
+)
+def test_a_dotted_name_of_a_thousand_levels_is_refused(read, text):
+    with pytest.raises(UsageError, match="nested too deeply"):
+        read(text.replace("DEEP", ".".join("a" * 1100)))

@@ -118,7 +118,7 @@ SETTINGS = {
 def test_values_give_these_valid_settings_and_each_key_is_listed(text):
     draft, _ = translated(text)
     assert {name: draft.value(name) for name in SETTINGS[text]} == SETTINGS[text]
-    listed = report(draft, [], [])
+    listed = report(draft, [], [], lists_all=True)
     assert all(any(one in listed for one in parents(key)) for key, _ in leaves(draft.release.values))
 
 

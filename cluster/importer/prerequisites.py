@@ -1,0 +1,92 @@
+"""What can stop the migration of this release. The report begins with these, before any step changes anything."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from cluster.importer.databases import SUPERUSER, application_role
+from cluster.importer.draft import Draft
+from cluster.importer.release import Release
+from synth.settings import versions
+from synth.settings.kubernetes_versions import OLDEST
+from synth.settings.published_images import published
+
+__all__ = ["SET_SUPERUSER_PASSWORD", "prerequisites"]
+
+SET_SUPERUSER_PASSWORD = (
+    'export NEW=$(cat) PGPASSWORD=${REPMGR_PASSWORD:-$(cat "$REPMGR_PASSWORD_FILE")}; : "${NEW:?the key is missing}"; '
+    'printf "%s\\n" "\\set new \\`printenv NEW\\`" "ALTER ROLE postgres PASSWORD :\'new\'" | '
+    'psql -v ON_ERROR_STOP=1 "host=${REPMGR_PARTNER_NODES%,} port=${REPMGR_PORT_NUMBER:-5432} user=$REPMGR_USERNAME '
+    'dbname=${REPMGR_DATABASE:-repmgr} target_session_attrs=read-write"'
+)
+"""Runs in an old instance's pod, and reads the password from stdin. repmgr's role is a superuser with a password."""
+
+
+def prerequisites(draft: Draft) -> list[str]:
+    """Return one message for each condition. A message's further lines are a command."""
+    release = draft.release
+    return [
+        *_major_version(release, draft.value("postgres.version", versions.DEFAULT)),
+        f"kube-flask needs Kubernetes 1.{OLDEST} or later, and cluster-wide rights for its admission "
+        "policies. With rights on one namespace, set `cluster_scoped: false`; see docs/how-to/delivery.md.",
+        *(
+            []
+            if published()
+            else ["No images are published. You need Docker, and a registry to push them to."]
+        ),
+        *_openshift(release),
+        *_new_names(draft),
+        *_secret_keys(draft),
+        *_superuser_password(draft),
+    ]
+
+
+def _major_version(release: Release, target: int) -> Iterator[str]:
+    test = f"test the application on {target} first, because nothing is replicated back after the switch"
+    if release.major is None:
+        yield (
+            f"The input does not give the release's version of PostgreSQL. If it is older than {target}, the "
+            f"migration is also a major upgrade: {test}."
+        )
+    elif release.major < target:
+        yield f"The data moves from PostgreSQL {release.major} to {target}: {test}."
+
+
+def _openshift(release: Release) -> Iterator[str]:
+    if release.text("global.compatibility.openshift.adaptSecurityContext") == "force":
+        yield (
+            "kube-flask's pods run as user 999, which OpenShift refuses until an administrator allows it; see "
+            "docs/how-to/delivery.md#openshift."
+        )
+
+
+def _new_names(draft: Draft) -> Iterator[str]:
+    if draft.release.user == SUPERUSER:
+        yield (
+            f"The application cannot log in as {SUPERUSER} here. You must be able to change its user to "
+            f"{application_role(draft)}, which owns its database but is no superuser."
+        )
+
+
+def _secret_keys(draft: Draft) -> Iterator[str]:
+    release = draft.release
+    if not release.has_version and draft.value(f"roles.{application_role(draft)}.password_from"):
+        yield (
+            f"The input does not give the chart's version. The file assumes 10.0.6 or later, whose Secret has the key "
+            f"{release.password_key(release.user)}. To name the version, add --chart-version VERSION."
+        )
+
+
+def _superuser_password(draft: Draft) -> Iterator[str]:
+    release = draft.release
+    if not (draft.value("move") and release.may_lack_superuser_password):
+        return
+    kubectl, key = f"kubectl -n {draft.value('namespace')}", release.password_key(SUPERUSER)
+    yield (
+        f"The move logs in as {SUPERUSER}. Charts before 15.3.16 can write the key {key} into the Secret without "
+        "giving the role that password. This command sets it:\n"
+        f"{kubectl} get secret {release.secret} -o jsonpath='{{.data.{key}}}' | base64 -d | "
+        f"{kubectl} exec -i {release.named('postgresql')}-0 -c postgresql -- "
+        f"bash -c {shlex.quote(SET_SUPERUSER_PASSWORD)}"
+    )
