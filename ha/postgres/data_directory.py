@@ -26,6 +26,7 @@ from ha.postgres.data_removal import (
     NoKnownCopy,
     OnInstance,
     Reason,
+    move_data,
     remove_data,
     remove_unused_tablespaces,
 )
@@ -208,15 +209,15 @@ class Volume:
         if self.pgdata.exists() and any(self.pgdata.iterdir()):
             remove_data(self.aside if is_clone else self.pgdata, NoKnownCopy("new data takes its place"))
             if is_clone:
-                self.pgdata.rename(self.aside)
+                move_data(self.pgdata, self.aside)
         self._acknowledged.unlink(missing_ok=True)
-        self.incoming.rename(self.pgdata)
+        move_data(self.incoming, self.pgdata)
         sync_folder(self.root)
 
     def restore_aside(self) -> None:
         """Put the old data back after a crash between the two renames of `adopt_incoming`."""
         if self.aside.exists() and not self.pgdata.exists():
-            self.aside.rename(self.pgdata)
+            move_data(self.aside, self.pgdata)
             sync_folder(self.root)
 
     def drop_aside(self, reason: Reason, beat: Callable[[], None] = lambda: None) -> None:

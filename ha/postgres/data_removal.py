@@ -1,5 +1,6 @@
-"""The only code that deletes a data directory. Without a reason that makes the deletion safe, it sets the data aside.
+"""The only code that deletes or renames a data directory. It does neither while a server runs in the directory.
 
+Without a reason that makes a deletion safe, it sets the data aside.
 Data is set aside as `pgdata.before`, `pgdata.before.2` and so on, and stays until an operator runs `ha restore --done`.
 The `beat` callbacks keep the liveness probe passing during a long deletion.
 """
@@ -14,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ha.base.atomic_file import sync_folder
+from ha.postgres.running_server import require_no_server
 from ha.postgres.tablespaces import tablespaces_of
 
 __all__ = [
@@ -24,6 +26,7 @@ __all__ = [
     "NoKnownCopy",
     "OnInstance",
     "Reason",
+    "move_data",
     "remove_data",
     "remove_unused_tablespaces",
     "set_aside_data",
@@ -96,6 +99,7 @@ def remove_data(data: Path, reason: Reason, beat: Callable[[], None] = lambda: N
     """
     if not data.exists():
         return
+    require_no_server(data, beat)
     if isinstance(reason, NoKnownCopy):
         names = itertools.chain([SET_ASIDE], (f"{SET_ASIDE}.{number}" for number in itertools.count(2)))
         kept = next(data.with_name(name) for name in names if not data.with_name(name).exists())
@@ -109,6 +113,12 @@ def remove_data(data: Path, reason: Reason, beat: Callable[[], None] = lambda: N
                 _remove_folder(own, beat)
         _remove_folder(data, beat)
     sync_folder(data.parent)
+
+
+def move_data(data: Path, to: Path) -> None:
+    """Rename a data directory. rename(2) replaces `to` only if that is an empty directory. Raises OSError."""
+    require_no_server(data)
+    data.rename(to)
 
 
 def set_aside_data(root: Path) -> list[Path]:

@@ -12,7 +12,7 @@ from ha.backup.recovered_server import recovered_server
 from ha.backup.restore_from_backup import Unreachable, detach
 from ha.backup.succession import NONE
 from ha.base.atomic_file import sync_folder
-from ha.postgres.data_removal import NoKnownCopy, OnInstance, remove_data
+from ha.postgres.data_removal import NoKnownCopy, OnInstance, move_data, remove_data
 from ha.postgres.wal.timeline_files import ancestors_of, drop_unreached
 from ha.postgres.wal.wal_names import show_lsn
 from ha.quorum.record import Record
@@ -112,7 +112,7 @@ def use_as_first_data(site: SiteState) -> bool:
         with instance.voter.locked():
             assert isinstance(instance.voter.record, Record)
             instance.voter.persist(replace(instance.voter.record, lineage=record.lineage))
-        volume.site_copy.rename(volume.pgdata)
+        move_data(volume.site_copy, volume.pgdata)
         sync_folder(volume.root)
         site.step("the copy becomes the primary")
         return True
@@ -138,6 +138,6 @@ def use_as_clone(site: SiteState) -> bool:
         remove_data(volume.site_copy, reason, instance.heartbeat.beat)
         return False
     volume.clear_incoming(instance.heartbeat.beat)
-    volume.site_copy.rename(volume.incoming)
+    move_data(volume.site_copy, volume.incoming)
     site.step("the copy becomes a standby")
     return True

@@ -22,6 +22,7 @@ from ha.postgres.data_removal import (
     NeverAcknowledged,
     NoKnownCopy,
     Reason,
+    move_data,
     remove_data,
     set_aside_data,
 )
@@ -348,7 +349,7 @@ class Follower:
         self._say(f"restoring {backup.label} of {lineage}")
         copy_backup(self._repository, volume, lineage, self._beat, self._why_stop)
         self._discard_copy()
-        volume.incoming.rename(self._copy)
+        move_data(volume.incoming, self._copy)
         self._add_first_history()
         sync_folder(volume.root)
         self._site.update(copy=lineage)

@@ -9,7 +9,14 @@ from pathlib import Path
 from ha.backup.archive_position import histories, segment_at
 from ha.base.timeouts import SWITCHOVER_S
 from ha.postgres.data_directory import read_control
-from ha.postgres.data_removal import InRepository, NeverAcknowledged, NoKnownCopy, Reason, remove_data
+from ha.postgres.data_removal import (
+    InRepository,
+    NeverAcknowledged,
+    NoKnownCopy,
+    Reason,
+    move_data,
+    remove_data,
+)
 from ha.postgres.wal.timeline_files import ancestors_of, drop_unreached
 from ha.postgres.wal.wal_end import end_at, end_of_wal
 from ha.postgres.wal.wal_names import segment_named, segment_of
@@ -193,4 +200,4 @@ def _keep(site: SiteState, lineage: str) -> None:
     for slot in (volume.pgdata / "pg_replslot").iterdir():
         shutil.rmtree(slot)
     site.update(copy=lineage)
-    volume.pgdata.rename(volume.site_copy)
+    move_data(volume.pgdata, volume.site_copy)

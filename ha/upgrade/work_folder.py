@@ -15,6 +15,7 @@ from ha.base.process import run
 from ha.postgres.cloning.clone import STALLED_S
 from ha.postgres.config import alter_system, derived_parameters
 from ha.postgres.data_directory import Volume
+from ha.postgres.data_removal import move_data
 
 __all__ = ["WorkFolder"]
 
@@ -54,10 +55,10 @@ class WorkFolder:
 
     def swap(self, between: Callable[[], None] = lambda: None) -> None:
         """Make the new data PGDATA. It must be durable already. `between` is called between the two renames."""
-        self.pgdata.rename(self.old)
+        move_data(self.pgdata, self.old)
         self._sync_names()
         between()
-        self.new.rename(self.pgdata)
+        move_data(self.new, self.pgdata)
         self._sync_names()
 
     def _sync_names(self) -> None:
@@ -70,7 +71,7 @@ class WorkFolder:
         No PostgreSQL process may be running.
         """
         if self.new.exists() and self.old.exists() and not self.pgdata.exists():
-            self.old.rename(self.pgdata)
+            move_data(self.old, self.pgdata)
             self._sync_names()
         # pg_upgrade renames this file before it links, but the new version changes no linked file until it serves.
         disabled = self.pgdata / "global" / "pg_control.old"
