@@ -42,7 +42,7 @@ from ha.postgres.wal.wal_names import (
     segment_of,
 )
 from ha.quorum.archivable import may_archive, released
-from ha.quorum.record import Epoch
+from ha.quorum.record import Epoch, Record
 from ha.quorum.vote_record import Voter
 
 __all__ = ["ArchivePosition", "ArchiveTerm", "Archiving"]
@@ -140,6 +140,8 @@ class Archiving:
         """What was in the stanza when this primary first read it in the current epoch."""
         self.archived: Segment | None = None
         """The segment up to which the archive is complete. A standby learns it from the primary's status."""
+        self._ended_at: ArchivePosition | None = None
+        """The position at which this instance's last term as primary ended."""
         self._is_flowing = False
         """Whether the last upload succeeded. The first one of an archive, and after a gap or a failure, runs alone."""
         self._fills_holes: dict[str, bool] = {}
@@ -183,6 +185,21 @@ class Archiving:
         """How far this primary has archived; None until it has read the stanza in its epoch."""
         lineage, term, archived = self.lineage, self.term, self.archived
         return ArchivePosition(lineage, term, archived) if lineage and term and archived else None
+
+    @property
+    def last_position(self) -> ArchivePosition | None:
+        """Where this data's WAL continues the archive without a gap, also after PostgreSQL has stopped.
+
+        None if this agent has not archived as primary, or if the instance has since followed another primary.
+        """
+        position, record = self._unbroken_position or self._ended_at, self._voter.record
+        if position is None or not isinstance(record, Record) or record.lineage != position.lineage:
+            return None
+        return position if record.floor <= record.leading == position.term.epoch else None
+
+    @property
+    def _unbroken_position(self) -> ArchivePosition | None:
+        return self.position if self.is_open and not self._is_lost else None
 
     @property
     def reported(self) -> Segment | None:
@@ -247,6 +264,8 @@ class Archiving:
         """Archive what is due. Raises CommandFailed, psycopg2.Error, SettingsError, OSError and ValueError."""
         epoch, listed = self._voter.leads, self._voter.started_with
         if epoch is None:
+            if self.term:
+                self._ended_at = self._unbroken_position
             self.term, self.lineage, self.is_open, self._is_lost = None, "", False, False
             self._conflict = ""
             self._follow_primary()
@@ -255,6 +274,7 @@ class Archiving:
         if poll.epoch != epoch:
             return
         if self.term is None or not self.is_current(self.term) or self._restart:
+            self._ended_at = None
             self._conflict = self._conflict if self.term and self.is_current(self.term) else ""
             self.term, self.lineage, self.is_open = self._begin(epoch, poll), "", False
             self._restart = False

@@ -19,6 +19,7 @@ from ha.postgres.wal.wal_names import Ancestor, Segment, has_diverged, parse_lsn
 
 __all__ = [
     "Backup",
+    "Commit",
     "Span",
     "Stanza",
     "annotation_options",
@@ -26,6 +27,7 @@ __all__ = [
     "choose",
     "committed",
     "is_of_other_data",
+    "last_commit_in",
     "newest_history",
     "reachable",
     "search_distances",
@@ -39,6 +41,7 @@ __all__ = [
 
 COMMIT = re.compile(r"\b(?:COMMIT|ABORT)\b\D*(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)?) UTC")
 """Matches the end of a transaction in a line of pg_waldump whose time zone is UTC."""
+RECORD_LSN = re.compile(r"\blsn: (\w+/\w+),")
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 INSTALLATION, CONTINUES, OWNER = "kube-flask-installation", "kube-flask-continues", "kube-flask-owner"
 """The keys of the pgBackRest annotations that each backup gets. Older releases neither write nor read them."""
@@ -288,6 +291,27 @@ def committed(dump: str) -> datetime | None:
     """Return when the last transaction in a segment's pg_waldump output ended, or None without one."""
     times = COMMIT.findall(dump)
     return datetime.fromisoformat(times[-1]).replace(tzinfo=UTC) if times else None
+
+
+@dataclass(frozen=True)
+class Commit:
+    """The record that ends a transaction: its time, the timeline of its segment, and the LSN at which it begins."""
+
+    at: datetime
+    timeline: int
+    lsn: int
+
+    def is_after(self, timeline: int, lsn: int) -> bool:
+        """Return whether an instance whose WAL ends at this position lacks the archived commit."""
+        return self.timeline > timeline or self.lsn >= lsn
+
+
+def last_commit_in(dump: str, timeline: int) -> Commit | None:
+    """Return the last transaction in a segment's pg_waldump output, or None without one."""
+    for line in reversed(dump.splitlines()):
+        if (at := committed(line)) and (lsn := RECORD_LSN.search(line)):
+            return Commit(at, timeline, parse_lsn(lsn[1]))
+    return None
 
 
 def search_distances(count: int) -> Iterator[int]:

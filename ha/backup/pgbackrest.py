@@ -24,11 +24,13 @@ from typing import NamedTuple
 
 from ha.backup.catalog import (
     Backup,
+    Commit,
     Span,
     Stanza,
     annotation_options,
     archive_major,
     committed,
+    last_commit_in,
     newest_history,
     search_distances,
     sound,
@@ -309,12 +311,12 @@ class PgBackRest:
             *self.command(*origin, f"--repo1-retention-full={keep_d}", *words, lineage=lineage),
         ]
 
-    def push(self, lineage: str, file: Path) -> None:
+    def push(self, lineage: str, file: Path, timeout_s: float = SECONDS) -> None:
         """Archive a WAL segment or a timeline history file. A file that is already archived stays unchanged."""
         # Level 1 takes half the CPU time of the default level, which limits a bulk load, and stores a tenth more.
         words = ("--compress-level=1", "archive-push", str(file))
         command = ["nice", "-n", "10", *self.command(*words, lineage=lineage)]
-        run(command, timeout_s=SECONDS, beat=self._beat)
+        run(command, timeout_s=timeout_s, beat=self._beat)
 
     def restore(self, lineage: str, label: str, data: Path) -> list[str]:
         """Return the command that copies a backup into an empty folder.
@@ -370,6 +372,17 @@ class PgBackRest:
             return found
         at = wanted.at if wanted else None
         return [replace(span, ends=self._some_commit(files, span, at)) for span in found]
+
+    def last_commit(self, stanza: Stanza) -> Commit | None:
+        """Return the last transaction that a restore of `latest` replays, or None if there is none or no backup."""
+        if not (found := self.spans(stanza, RecoveryPoint())):
+            return None
+        files, wal = stored_segments(stanza, self.names(stanza, "--recurse")), found[-1].wal
+        searched = (wal[-back] for back in search_distances(len(wal)))
+        commits = (
+            last_commit_in(self._dump(files[one].path, "Transaction"), one.timeline) for one in searched
+        )
+        return next(filter(None, commits), None)
 
     def stored(self, stanza: Stanza, segments: Sequence[Segment]) -> list[Segment]:
         """Return those of the segments that are in the archive. It lists only their folders."""
@@ -443,8 +456,11 @@ class PgBackRest:
     def _some_commit(
         self, files: Mapping[Segment, Stored], span: Span, after: datetime | None
     ) -> datetime | None:
-        """Return the time of some commit later than `after`, or else of the last commit that can be found."""
-        if after is not None:
+        """Return the time of the span's last commit that can be found.
+
+        If the span has the time `after`, any later commit is returned instead, which takes less reading.
+        """
+        if after is not None and after >= span.begins:
             later = [segment for segment in span.wal if files[segment].at >= after.timestamp()]
             for at in self._commits(files, later[:NEXT]):
                 if at > after:

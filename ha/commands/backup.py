@@ -17,7 +17,6 @@ from rich.table import Table
 from ha.backup.catalog import Span, Stanza, reachable
 from ha.backup.catch_up import catch_up
 from ha.backup.installation_report import why_not_deletable
-from ha.backup.lineage import recorded
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovery_target import shown
 from ha.backup.report import backup_status
@@ -25,20 +24,17 @@ from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
 from ha.commands.backup_wait import wait_for_backup
 from ha.commands.confirm import why_not_confirmed
+from ha.commands.interrupts import INTERRUPTED, interruptible, say
 from ha.commands.status import WIDTH, collect, primary_among
 from ha.net.http import RequestError, call
 from ha.site.report import phase
 
-__all__ = ["backup", "backups", "describe_archive_end", "forget", "reader"]
+__all__ = ["backup", "backups", "forget", "reader"]
 
-ADVICE_S = 10.0
-"""How long `ha unlock` waits for the backup repository, whose pod may be on one of the failed nodes."""
 LIMIT_S = 5.0
 STALLED_S = 5.0
 """How long to wait for stalled WAL archiving before the backups are listed."""
 MB = 1 << 20
-INTERRUPTED = 130
-"""The exit code that shells use for SIGINT."""
 
 
 def backup(settings: Settings, *, full: bool, wait: bool = False) -> int:
@@ -48,13 +44,15 @@ def backup(settings: Settings, *, full: bool, wait: bool = False) -> int:
     """
     settings.secrets.require("read_token", "peer_token")
     if wait and settings.backup.on:
-        try:
-            return wait_for_backup(
-                lambda: _primary(settings), lambda name: _request(settings, name, full=full)
-            )
-        except KeyboardInterrupt:
-            _refused("backup", "stopped waiting; a backup that was requested goes on")
-            return INTERRUPTED
+        with interruptible():
+            try:
+                return wait_for_backup(
+                    lambda: _primary(settings), lambda name: _request(settings, name, full=full)
+                )
+            except KeyboardInterrupt:
+                goes_on = "a backup that was requested goes on, and `ha backups` lists it when it is complete"
+                _refused("backup", f"stopped waiting; {goes_on}")
+                return INTERRUPTED
     if (primary := _primary(settings)) is None:
         return _refused("backup", "no instance is primary; see `ha status`")
     if why := _request(settings, primary["name"], full=full):
@@ -119,20 +117,6 @@ def reader(settings: Settings) -> PgBackRest:
     return tool
 
 
-def describe_archive_end(settings: Settings) -> str | None:
-    """Return a message that says up to what time this cluster can be restored, or None if that is unknown."""
-    try:
-        tool = reader(settings)
-        own = recorded(collect(settings).nodes)
-        candidates = (one for one in tool.stanzas(ADVICE_S) if one.backups and own in ("", one.lineage))
-        stanza = max(candidates, key=lambda one: one.lineage, default=None)
-        spans = tool.spans(stanza) if stanza else []
-    except (CommandFailed, SettingsError, OSError, ValueError):
-        return None
-    end = spans[-1].ends if spans else None
-    return f"WAL is archived up to {shown(end)}: `ha restore` may lose less data." if end else None
-
-
 def _summary(stanza: Stanza, spans: list[Span]) -> str:
     return f"{stanza.lineage}: {stanza.why or (reachable(spans) if spans else 'no complete backup')}"
 
@@ -175,5 +159,5 @@ def forget(settings: Settings, lineage: str, prompt: Callable[[str], str] = inpu
 
 
 def _refused(command: str, why: str) -> int:
-    print(f"ha {command}: {why}", file=sys.stderr)
+    say(f"ha {command}: {why}", is_error=True)
     return 1

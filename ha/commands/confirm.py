@@ -14,5 +14,5 @@ def why_not_confirmed(name: str, prompt: Callable[[str], str], or_else: str = ""
     """
     try:
         return None if prompt(f"Type {name} to continue: ").strip() == name else "nothing was done"
-    except EOFError:
+    except (EOFError, OSError):
         return f"confirmation needs input; run this in a terminal (kubectl exec -it){or_else}"

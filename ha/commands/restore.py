@@ -6,13 +6,13 @@ A lineage is one continuous history of the cluster in the backup repository. A r
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from ha.backup.catalog import Backup, choose
+from ha.backup.catalog import Backup, choose, reachable
 from ha.backup.catch_up import catch_up
 from ha.backup.lineage import recorded
 from ha.backup.pgbackrest import PgBackRest, failed
@@ -20,18 +20,19 @@ from ha.backup.recovery_target import EXAMPLE, RecoveryPoint, parse_point, shown
 from ha.backup.report import backup_status
 from ha.backup.succession import CURRENT, current, installation_of, newer_data_warning
 from ha.base.process import CommandFailed
-from ha.base.settings import Member, Settings
+from ha.base.settings import Settings
 from ha.commands.backup import reader
 from ha.commands.confirm import why_not_confirmed
-from ha.commands.status import collect, primary_among
-from ha.net.http import RequestError, call
+from ha.commands.interrupts import interruptible, say
+from ha.commands.restore_advice import without_instances
+from ha.commands.restore_done import done
+from ha.commands.restore_steps import affected_instances, carry_out, refused, set_aside_on
+from ha.commands.restore_undo import Undo, why_not_archivable
+from ha.commands.status import primary_among
 from ha.postgres.version import why_unsupported
-from ha.site.report import phase, standby_problems
 
 __all__ = ["RestoreRefused", "done", "find_backups", "restore", "too_small"]
 
-STOP_S = 60.0
-"""The timeout for each restore step; longer than a fast shutdown of PostgreSQL."""
 MB = 1 << 20
 
 
@@ -45,62 +46,90 @@ def restore(settings: Settings, at: str, lineage: str, *, prompt: Callable[[str]
     Raises SettingsError if a token or the repository's passphrase is missing.
     """
     settings.secrets.require("read_token", "peer_token")
-    try:
-        target = _confirm_target(settings, at, lineage, prompt)
-    except KeyboardInterrupt:
-        return _refused("nothing was done")
-    except (RestoreRefused, ValueError) as error:
-        return _refused(str(error))
-    except (CommandFailed, OSError) as error:
-        return _refused(failed(error))
-    return _carry_out(settings, target)
+    with interruptible():
+        try:
+            target, undo = _confirm_target(settings, at, lineage, prompt)
+        except KeyboardInterrupt:
+            return refused("nothing was done")
+        except (RestoreRefused, ValueError) as error:
+            return refused(str(error))
+        except (CommandFailed, OSError) as error:
+            return refused(failed(error))
+        return carry_out(settings, target, undo)
 
 
 def _confirm_target(
     settings: Settings, at: str, lineage: str, prompt: Callable[[str], str]
-) -> dict[str, str]:
-    """Validate the recovery target, have the operator confirm it, and return it as the body of the request.
+) -> tuple[dict[str, str], Undo | None]:
+    """Validate the recovery target, and have the operator confirm it. Return it, and how the restore is undone.
 
     Raises RestoreRefused, CommandFailed, OSError, and ValueError if the target is malformed or ambiguous.
     """
-    wanted = parse_point(at)
-    nodes = _affected_instances(settings)
-    if unreachable := [str(node["name"]) for node in nodes if "error" in node]:
+    wanted, tool, nodes = parse_point(at), reader(settings), affected_instances(settings)
+    if absent := [str(node["name"]) for node in nodes if "error" in node]:
         raise RestoreRefused(
-            f"{', '.join(unreachable)} cannot be reached and would keep the old data: all voting instances must respond"
+            f"{', '.join(absent)} cannot be reached and would keep the old data. {without_instances(settings, absent)}"
         )
-    tool, status = reader(settings), backup_status(nodes)
+    status, primary = backup_status(nodes), primary_among(nodes)
     present = str(status["lineage"]) if status else ""
-    named = "" if lineage == CURRENT else lineage
-    name = named or present or recorded(nodes) or current(tool.histories(), installation_of(settings))
-    primary = primary_among(nodes)
+    own = present or recorded(nodes)
+    name = (
+        ("" if lineage == CURRENT else lineage) or own or current(tool.histories(), installation_of(settings))
+    )
 
     def archive_all() -> str:
-        return catch_up(settings, primary, say=print)
+        return catch_up(settings, primary, say=say)
 
-    chosen = find_backups(tool, name, wanted, archive_all if name == present else lambda: "")
+    chosen = find_backups(tool, name, wanted, archive_all if name == present else lambda: "", say)
     if why := too_small(chosen[0], nodes):
         raise RestoreRefused(why)
-    print(_warning(settings.cluster, name, wanted))
+    has_data = any(node.get("whole") for node in nodes)
+    undo = _undo(tool, own, is_restored=name == own and str(wanted) == "latest") if has_data else None
+    say(_warning(settings.cluster, name, wanted))
     if name != present and (warning := newer_data_warning(tool.histories(), name)):
-        print(f"\n{warning}\n")
+        say(f"\n{warning}\n")
+    if undo:
+        say(_undo_outlook(settings, nodes, undo))
     if why := why_not_confirmed(settings.cluster, prompt):
         raise RestoreRefused(why)
-    # Archive all WAL up to now, so that the current state remains restorable, too.
-    if present and (why := archive_all()):
-        if name == present and str(wanted) == "latest":
-            raise RestoreRefused(f"the latest WAL is not archived: {why}")
-        print(f"The latest WAL is not archived, and remains only in the instances' pre-restore data: {why}")
-    return {"lineage": name, "at": str(wanted)}
+    if undo and own and primary:
+        undo = _archive_backlog(tool, undo, archive_all)
+    return {"lineage": name, "at": str(wanted)}, undo
 
 
-def _affected_instances(settings: Settings) -> list[dict[str, Any]]:
-    """Return the status of all voting instances and of the reachable read replicas.
+def _undo(tool: PgBackRest, lineage: str, *, is_restored: bool) -> Undo:
+    """Read how far the lineage of the present data can be restored."""
+    stanza = tool.stanza(lineage)
+    if not (spans := tool.spans(stanza, RecoveryPoint())):
+        return Undo(lineage, None)
+    archived_to = spans[-1].begins
+    # A damaged segment must not prevent a restore that does not need it.
+    with suppress(CommandFailed):
+        if commit := tool.last_commit(stanza):
+            archived_to = max(archived_to, commit.at)
+    return Undo(lineage, archived_to, is_restored)
 
-    An unreachable read replica is left out, because it is cloned from the restored cluster later.
-    """
-    nodes = collect(settings).nodes
-    return [dict(one) for one in nodes if "error" not in one or not settings.member(one["name"]).is_reader]
+
+def _undo_outlook(settings: Settings, nodes: list[dict[str, Any]], undo: Undo) -> str:
+    """Return whether the restore can be undone, as far as that is known while the instances run."""
+    primary = primary_among(nodes)
+    why = why_not_archivable(nodes, is_older=primary is not None and set_aside_on(settings, primary) is None)
+    if why or undo.archived_to is None:
+        return undo.warning(why, is_certain=False)
+    return f"All WAL up to the stop is archived first, so `{undo.command}` undoes the restore."
+
+
+def _archive_backlog(tool: PgBackRest, undo: Undo, archive_all: Callable[[], str]) -> Undo:
+    """Archive while clients are still served, so that little is left for the downtime. Raises RestoreRefused."""
+    began = datetime.now(UTC)
+    if not (why := archive_all()):
+        # The lineage's first backup may have become complete just now.
+        has_backup = undo.archived_to or tool.spans(tool.stanza(undo.lineage), RecoveryPoint())
+        return replace(undo, archived_to=began) if has_backup else undo
+    if undo.is_restored:
+        times = reachable(tool.spans(tool.stanza(undo.lineage)))
+        raise RestoreRefused(f"the latest WAL is not archived: {why}; the archive has {times}")
+    return undo
 
 
 def find_backups(
@@ -172,81 +201,3 @@ def too_small(backup: Backup, nodes: Sequence[Mapping[str, Any]]) -> str | None:
         if isinstance(node.get("free_bytes"), int) and node["free_bytes"] < backup.size
     ]
     return f"the restored data needs {backup.size // MB} MB, and {', '.join(short)} free" if short else None
-
-
-def _carry_out(settings: Settings, target: dict[str, str]) -> int:
-    instances = [settings.member(node["name"]) for node in _affected_instances(settings)]
-    if failures := _send_step(settings, instances, {"step": "stop"}):
-        _send_step(settings, instances, {"step": "release"})
-        return _refused(
-            f"not all instances could be stopped, so the restore was aborted: {'; '.join(failures)}"
-        )
-    # The first instance goes last, because it bootstraps the cluster as soon as all others are empty.
-    first, *others = instances
-    failures = _send_step(settings, others, {"step": "begin", **target}) or _send_step(
-        settings, [first], {"step": "begin", **target}
-    )
-    if failures:
-        return _refused(
-            f"only some instances started the restore: {'; '.join(failures)}; run the same command again"
-        )
-    print(f"ha restore: started; `ha status` shows its progress, and the log of {first.name} the WAL replay")
-    return 0
-
-
-def done(settings: Settings) -> int:
-    """Delete the set-aside data on every instance if the cluster works without it. Return 0 when it is deleted."""
-    settings.secrets.require("peer_token")
-    nodes = _affected_instances(settings)
-    if why := _why_unfinished(nodes):
-        # No standby can stream while set-aside data takes the space for its clone, or for a standby site's copy.
-        has_source = primary_among(nodes) or phase(nodes) == "standby"
-        nodes = [node for node in nodes if node.get("awaits_deletion")] if has_source else []
-        if not nodes:
-            return _refused(
-                f"{why}, so the data from before the restore is kept: run this again when `ha status` is healthy"
-            )
-    instances = [settings.member(node["name"]) for node in nodes]
-    if failures := _send_step(settings, instances, {"step": "done"}):
-        return _refused("; ".join(failures))
-    if why:
-        names = ", ".join(one.name for one in instances)
-        return _refused(
-            f"{why}, so the set-aside data was deleted only on {names}, to make space for a clone: "
-            "run this again when `ha status` is healthy"
-        )
-    print("ha restore: the data from before the restore was deleted")
-    return 0
-
-
-def _why_unfinished(nodes: list[dict[str, Any]]) -> str | None:
-    """Return why the restored data is not yet on a primary and a standby, or on a standby site, or else None."""
-    if phase(nodes) == "standby":
-        return next(iter(standby_problems(nodes)), None)
-    primary = primary_among(nodes)
-    if primary is None:
-        return "the restored cluster has no primary yet"
-    if len(nodes) > 1 and not any(
-        node.get("streaming") and node.get("receiving_from") == primary for node in nodes
-    ):
-        return f"no standby streams from {primary} yet"
-    return None
-
-
-def _send_step(settings: Settings, members: Sequence[Member], order: dict[str, str]) -> list[str]:
-    """Send a restore step to all instances in parallel, and return the errors of those that failed it."""
-
-    def send(member: Member) -> str:
-        try:
-            answer = call("POST", settings, member.host, "restore", STOP_S, order=order)
-        except RequestError as error:
-            return f"{member.name} did not respond ({type(error).__name__})"
-        return "" if answer.ok else f"{member.name}: {answer.text.strip()}"
-
-    with ThreadPoolExecutor(len(members) or 1) as threads:
-        return [failure for failure in threads.map(send, members) if failure]
-
-
-def _refused(why: str) -> int:
-    print(f"ha restore: {why}", file=sys.stderr)
-    return 1

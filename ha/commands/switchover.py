@@ -7,6 +7,7 @@ import time
 
 from ha.base.periodic import PeriodicTask
 from ha.base.settings import Settings
+from ha.commands.interrupts import INTERRUPTED, interruptible, say
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
 from ha.postgres.checkpoint import CHECKPOINTS_S
@@ -26,7 +27,18 @@ def switchover(settings: Settings, wanted: str | None) -> int:
     Raises SettingsError if a token is missing.
     """
     settings.secrets.require("read_token", "peer_token")
-    primary = primary_among([dict(node) for node in collect(settings).nodes])
+    primary = None
+    with interruptible():
+        try:
+            primary = primary_among([dict(node) for node in collect(settings).nodes])
+            return _request(settings, primary, wanted)
+        except KeyboardInterrupt:
+            goes_on = f"stopped waiting; a switchover that {primary} has begun goes on: see `ha status`"
+            say(f"ha switchover: {goes_on if primary else 'interrupted; nothing was done'}", is_error=True)
+            return INTERRUPTED
+
+
+def _request(settings: Settings, primary: str | None, wanted: str | None) -> int:
     if primary is None:
         print("ha switchover: no instance is primary; see `ha status`", file=sys.stderr)
         return 1
@@ -45,7 +57,7 @@ def switchover(settings: Settings, wanted: str | None) -> int:
         return 1
     finally:
         progress.stop()
-    print(f"ha switchover: {answer.text.strip()}", file=sys.stdout if answer.ok else sys.stderr)
+    say(f"ha switchover: {answer.text.strip()}", is_error=not answer.ok)
     return 0 if answer.ok else 1
 
 

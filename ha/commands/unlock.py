@@ -9,8 +9,9 @@ from rich.console import Console
 from rich.table import Table
 
 from ha.base.settings import Settings
-from ha.commands.backup import describe_archive_end
 from ha.commands.confirm import why_not_confirmed
+from ha.commands.interrupts import INTERRUPTED, interruptible, say
+from ha.commands.restore_advice import compare_with_archive
 from ha.commands.status import WIDTH, AgentStatus, collect
 from ha.commands.switchover import LIMIT_S
 from ha.commands.unlock_advice import as_recorded, read_records
@@ -65,33 +66,49 @@ def unlock(
 ) -> int:
     """Show the vote records, warn, confirm and promote. Return 0 on success. Raises SettingsError without tokens."""
     settings.secrets.require("read_token", "peer_token")
+    with interruptible():
+        try:
+            decided = _confirm(settings, yes=yes, prompt=prompt, without=without)
+        except KeyboardInterrupt:
+            _refused("interrupted; nothing was done")
+            return INTERRUPTED
+        return _refused(decided) if isinstance(decided, str) else _force(settings, decided, without)
+
+
+def _confirm(
+    settings: Settings, *, yes: bool, prompt: Callable[[str], str], without: Sequence[str]
+) -> Unlock | str:
+    """Return the promotion that the operator has confirmed, or why there is none."""
     responses = {str(node["name"]): node for node in collect(settings).nodes}
     statuses = read_records(responses)
     settings = as_recorded(settings, statuses)
     render_records(statuses, responses, Console(width=None if sys.stdout.isatty() else WIDTH))
     decided = decide_unlock(settings, quorum_of(settings), statuses, without)
     if isinstance(decided, str):
-        return _refused(decided)
+        return decided
     print("\n".join(risk_warnings(settings.resized(decided.members or len(settings.members)), decided)))
     if settings.backup.on:
-        print(describe_archive_end(settings) or "The end of the WAL archive cannot be determined now.")
+        print(compare_with_archive(settings, statuses))
     if not yes and (why := why_not_confirmed(settings.me, prompt, ", or with --yes")):
-        return _refused(why)
-    return _force(settings, decided, without)
+        return why
+    return decided
 
 
 def _force(settings: Settings, by: Unlock, without: Sequence[str]) -> int:
     order = {"voters": list(by.voters)} | ({"without": list(without)} if without else {})
     try:
         answer = call("POST", settings, "127.0.0.1", "unlock", LIMIT_S, order)
+    except KeyboardInterrupt:
+        _refused(f"stopped waiting; a promotion that {settings.me} has begun goes on: see `ha status`")
+        return INTERRUPTED
     except RequestError as error:
         return _refused(f"the local agent did not respond ({type(error).__name__}); see `ha status`")
     if not answer.ok:
         return _refused(answer.text.strip())
-    print(f"ha unlock: {answer.text.strip()}")
+    say(f"ha unlock: {answer.text.strip()}")
     return 0
 
 
 def _refused(why: str) -> int:
-    print(f"ha unlock: {why}", file=sys.stderr)
+    say(f"ha unlock: {why}", is_error=True)
     return 1

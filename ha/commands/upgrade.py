@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from ha.base.settings import Settings
 from ha.commands.confirm import why_not_confirmed
+from ha.commands.interrupts import interruptible, interrupts_noted, say
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
 
@@ -37,24 +37,37 @@ def upgrade(
     waivers: the options that skip a check, by their names in the agent's API.
     """
     settings.secrets.require("read_token", "peer_token")
-    primary = primary_among([dict(node) for node in collect(settings).nodes])
-    if primary is None:
-        return _failed("no instance is primary; see `ha status`")
+    with interruptible():
+        try:
+            if (primary := primary_among([dict(node) for node in collect(settings).nodes])) is None:
+                return _failed("no instance is primary; see `ha status`")
+            plan = _check(settings, primary, waivers)
+            say("\n".join([*_findings(plan), _description(plan)]))
+            if check:
+                options = "".join(
+                    f" --{name.replace('_', '-')}" for name, is_set in waivers.items() if is_set
+                )
+                say(f"The check has passed. Next: ha upgrade{options}")
+                return 0
+            if not yes and (why := why_not_confirmed(settings.cluster, prompt, ", or add --yes")):
+                return _failed(why)
+            # Without a terminal, the typed answer leaves no line break.
+            say("")
+        except Failed as error:
+            return _failed(f"{error}\nNothing was changed.")
+        except KeyboardInterrupt:
+            return _failed("nothing was changed")
+        return _carry_out(settings, primary, plan, waivers)
+
+
+def _check(settings: Settings, primary: str, waivers: Mapping[str, bool]) -> Mapping[str, Any]:
+    """Return the plan of the upgrade. Raises Failed."""
     try:
-        plan = _follow(settings, primary, {**waivers, "is_confirmed": False})
-        print(*_findings(plan), _description(plan), sep="\n")
-        if check:
-            print("The check has passed. Next: ha upgrade")
-            return 0
-        if not yes and (why := why_not_confirmed(settings.cluster, prompt, ", or add --yes")):
-            return _failed(why)
-    except Failed as error:
-        return _failed(f"{error}\nNothing was changed.")
+        return _follow(settings, primary, {**waivers, "is_confirmed": False})
     except KeyboardInterrupt:
-        return _failed("nothing was changed")
-    # Without a terminal, the typed answer leaves no line break.
-    print()
-    return _carry_out(settings, primary, plan, waivers)
+        raise Failed(
+            f"stopped waiting; the check goes on in {primary}, which accepts `ha upgrade` again when it has ended"
+        ) from None
 
 
 def _findings(plan: Mapping[str, Any]) -> list[str]:
@@ -85,17 +98,17 @@ def _carry_out(settings: Settings, primary: str, plan: Mapping[str, Any], waiver
         return _failed(f"{error}\nNo acknowledged write is lost. `ha status` shows which version is running.")
     except KeyboardInterrupt:
         return _failed(f"the upgrade continues on {primary}; `ha status` shows its progress")
-    print(
+    say(
         f"Upgraded: {primary} is primary on PostgreSQL {plan['to']}. Clients waited {result['waited_s']:.1f} s."
     )
     if lineage := result["old_lineage"]:
-        print(
+        say(
             "A full backup follows, in a new lineage. Once it is complete, a restore takes that one by default."
         )
-        print(f"The way back to {plan['from']}: ha restore --at latest --lineage {lineage}")
+        say(f"The way back to {plan['from']}: ha restore --at latest --lineage {lineage}")
     for note in result["notes"]:
-        print(f"To do: {note}")
-    print("Next: ha status")
+        say(f"To do: {note}")
+    say("Next: ha status")
     return 0
 
 
@@ -103,11 +116,15 @@ def _follow(settings: Settings, primary: str, request: Mapping[str, bool]) -> Ma
     """Send the request, print each step with the elapsed time, and return the result. Raises Failed."""
     host = settings.member(primary).host
     try:
-        answer = call("POST", settings, host, "upgrade", TIMEOUT_S, order=request)
+        # An interrupt during the request would leave unknown whether the agent has received it.
+        with interrupts_noted() as signals:
+            answer = call("POST", settings, host, "upgrade", TIMEOUT_S, order=request)
     except RequestError as error:
         raise Failed(f"{primary} did not respond ({type(error).__name__})") from error
     if not answer.ok:
         raise Failed(f"{primary}: {answer.text.strip()}")
+    if signals:
+        raise KeyboardInterrupt
     began = printed_at = time.monotonic()
     shown = 0
     while True:
@@ -115,7 +132,7 @@ def _follow(settings: Settings, primary: str, request: Mapping[str, bool]) -> Ma
         steps = progress["steps"]
         lines = steps[shown:] or [f"still {step}" for step in steps[-1:] if now - printed_at > REPORT_EVERY_S]
         for line in lines:
-            print(f"{now - began:5.1f} s  {line}")
+            say(f"{now - began:5.1f} s  {line}")
         shown, printed_at = len(steps), now if lines else printed_at
         if progress["state"] == "failed":
             raise Failed(progress["error"])
@@ -141,5 +158,5 @@ def _progress(settings: Settings, primary: str) -> Mapping[str, Any]:
 
 
 def _failed(why: str) -> int:
-    print(f"ha upgrade: {why}", file=sys.stderr)
+    say(f"ha upgrade: {why}", is_error=True)
     return 1

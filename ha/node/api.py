@@ -13,10 +13,12 @@ from prometheus_client.core import GaugeMetricFamily
 
 from ha.backup.backups import KINDS
 from ha.backup.installation_report import identity_family
+from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.report import families as backup_families
 from ha.backup.restore_from_backup import RecoveryTarget
 from ha.base.credentials import Accepted
-from ha.base.settings import MAX_VOTERS
+from ha.base.process import CommandFailed
+from ha.base.settings import MAX_VOTERS, SettingsError
 from ha.base.terminations import termination_families
 from ha.base.timeouts import COMMAND_S, DISK_LIMIT_S, HEARTBEAT_LIMIT_S, PEER_REQUEST_S
 from ha.corruption.report import corruption_families
@@ -90,6 +92,7 @@ def routes(instance: Instance, decider: Decider, blocks: Callable[[], Sequence[B
         Route("POST", "/unlock", api.unlock, orders),
         Route("POST", "/backup", api.backup, orders),
         Route("POST", "/proven", api.proven, orders),
+        Route("GET", "/restore", api.set_aside, reads),
         Route("POST", "/restore", api.restore, orders),
         Route("POST", "/verify", api.verify, orders),
         Route("POST", "/validate", api.validate, orders),
@@ -329,8 +332,10 @@ class Endpoints:
                 request = RestoreStep("release")
             case "begin" if "lineage" in order and "at" in order:
                 request = RestoreStep("begin", RecoveryTarget(str(order["lineage"]), str(order["at"])))
-            case "done":
-                return self._delete_old_data()
+            case "archive" if self._instance.settings.backup.on:
+                return self._archive_last_wal()
+            case "done" if isinstance(order.get("names", []), list):
+                return self._delete_old_data(order.get("names"))
             case _:
                 return Answer(400, "unknown step, or backups are disabled (`backup: {kind: none}`)")
         reply = self._ask(request, COMMAND_S)
@@ -341,10 +346,27 @@ class Endpoints:
             time.sleep(POLL_S)
         return Answer(200, "done") if reply.succeeded else Answer(409, reply.why)
 
-    def _delete_old_data(self) -> Answer:
+    def _archive_last_wal(self) -> Answer:
+        """Archive some of the stopped primary's WAL, and report how many files are left."""
+        instance = self._instance
+        position = instance.backups.archiving.last_position
+        try:
+            left = instance.in_place_restore.archive(PgBackRest(instance.settings), position)
+        except (CommandFailed, SettingsError, OSError) as error:
+            return Answer(500, failed(error))
+        return Answer(409, left) if isinstance(left, str) else Answer(200, {"left": left})
+
+    def set_aside(self, _: Any) -> Answer:
+        """List the data that is set aside. An agent has this route exactly if it has the restore step `archive`."""
+        try:
+            return Answer(200, {"set_aside": self._instance.set_aside.directories()})
+        except OSError as error:
+            return Answer(500, f"{type(error).__name__}: {error}")
+
+    def _delete_old_data(self, names: Sequence[str] | None) -> Answer:
         """Delete the data that is set aside. That can take long, and is no decision."""
         try:
-            self._instance.in_place_restore.forget()
+            self._instance.in_place_restore.forget(names)
             self._instance.set_aside.refresh()
         except OSError as error:
             return Answer(500, f"{type(error).__name__}: {error}")

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 import psycopg2
 
 from ha.backup.archiving import ArchivePosition
+from ha.backup.last_wal import archive_last_wal
 from ha.backup.pgbackrest import PgBackRest
 from ha.base.settings import SettingsError
 from ha.failover.instance import Instance
@@ -35,7 +36,6 @@ from ha.quorum.vote import Bound, Facts
 from ha.upgrade import checks, estimates, remaining_tasks
 from ha.upgrade.catalog_archive import CatalogArchive, Origin
 from ha.upgrade.checks import UpgradeRefused
-from ha.upgrade.last_wal import archive_last_wal
 from ha.upgrade.pg_upgrade import PgUpgrade
 from ha.upgrade.trial_load import trial_load
 from ha.upgrade.untrusted_code import untrusted_code

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from ha.backup.catalog import Backup, Stanza
+from ha.backup.catalog import Backup, Stanza, choose
 from ha.backup.pgbackrest import NEXT, SESSION, PgBackRest, configuration
 from ha.backup.recovery_target import RecoveryPoint
 from ha.base.settings import Settings, SettingsError
@@ -159,6 +159,20 @@ def test_a_target_before_a_long_import_transaction_is_reachable(settings: Settin
     [span] = archive.spans(stanza(1))
     assert span.ends is not None
     assert span.ends.timestamp() > 1015
+
+
+def test_a_time_before_the_first_backup_gets_the_whole_restorable_range(settings: Settings) -> None:
+    archive, made = Archive(settings, {number: commit(999 + number) for number in range(1, 61)}), stanza(1)
+    message = choose(made, at(900), archive.spans(made, at(900)))
+    assert message.endswith("any time from 1970-01-01 00:16:43 UTC to 1970-01-01 00:17:39 UTC")
+
+
+def test_the_last_commit_has_its_position(settings: Settings) -> None:
+    dump = "".join(
+        f"rmgr: Transaction tx: 9, lsn: 0/3A0000{lsn}, prev 0/3A000000, {commit(1050)}\n" for lsn in (28, 90)
+    )
+    found = Archive(settings, {58: dump}).last_commit(stanza(1))
+    assert (found.timeline, found.lsn) == (2, 0x3A000090)
 
 
 def test_latest_and_restore_points_need_no_search_for_commits(settings: Settings) -> None:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import signal
+import sys
 import time
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -9,19 +12,25 @@ from typing import Any
 
 import pytest
 
-from ha.backup.catalog import Backup, Span, Stanza
+from ha.backup.catalog import Backup, Commit, Span, Stanza
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.succession import History
 from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import backup_settings
 from ha.commands import restore as tested
-from ha.commands.restore import _send_step, done, restore, too_small
+from ha.commands import restore_steps
+from ha.commands.restore import done, restore, too_small
+from ha.commands.restore_steps import send_step
+from ha.commands.restore_undo import last_primary
 from ha.commands.status import Report
 from ha.net.http import Response
+from ha.quorum.record import Lost, Record, memory_to_json
 
 LINEAGE = "20261218-210405-3f9c"
 MADE = Backup("F", True, 1000, size=500 << 20)
 FREE = 900 << 20
+EARLIER = "1970-01-01 01:00:00 UTC"
+BEFORE = {"name": "pgdata.before", "bytes": 1234 << 20, "age_s": 3 * 86400, "pid": None}
 
 
 class Archive:
@@ -41,8 +50,11 @@ class Archive:
     former: tuple[Backup, ...] = ()
     points: tuple[str, ...] = ()
 
-    def spans(self, stanza: Stanza, wanted: RecoveryPoint) -> list[Span]:
+    def spans(self, stanza: Stanza, wanted: RecoveryPoint | None = None) -> list[Span]:
         return [Span((MADE,), (), datetime.fromtimestamp(self.until, UTC))] if stanza.backups else []
+
+    def last_commit(self, stanza: Stanza) -> Commit:
+        return Commit(datetime.fromtimestamp(self.until, UTC), 1, 1)
 
     def has_point(self, stanza: Stanza, of: list[Span], name: str, say: Any) -> bool:
         return name in self.points
@@ -62,10 +74,26 @@ class Agents:
         self.catches_up = 0
         """How often the primary was asked to archive its WAL."""
         self.why_late = ""
+        self.batches = [Response(200, '{"left": 0}')]
+        """The answers to the step `archive`."""
+        self.set_aside: dict[str, Any] = {f"postgres-{i}": [BEFORE] for i in range(3)}
+        """None for an agent of an older release."""
+        self.orders: list[Any] = []
+        self.during = lambda step, name: None
+
+    @property
+    def steps(self) -> list[str]:
+        return [step for step, _ in self.requests_sent]
+
+    def elect(self, ordinal: int, epoch: int) -> None:
+        for number, node in enumerate(self.nodes):
+            record = Record(epoch, epoch, leading=epoch if number == ordinal else -1, lineage=LINEAGE)
+            node |= {"memory": memory_to_json(record), "whole": True}
 
     def lead(self) -> None:
         """Make postgres-1 a primary that archives WAL."""
         self.nodes[1] |= {"leads": 4, "backup": {"lineage": LINEAGE}}
+        self.elect(1, 4)
 
     def catch_up(self, settings: Settings, primary: str | None, say: Any) -> str:
         assert primary == "postgres-1"
@@ -75,20 +103,27 @@ class Agents:
         return self.why_late
 
     def call(
-        self, method: str, settings: Settings, host: str, path: str, timeout_s: float, order: Any
+        self, method: str, settings: Settings, host: str, path: str, timeout_s: float, order: Any = None
     ) -> Any:
         name = host.partition(".")[0]
+        if method == "GET":
+            found = self.set_aside.get(name, [])
+            return Response(404 if found is None else 200, json.dumps({"set_aside": found}))
         self.requests_sent.append((order["step"], name))
+        self.orders.append(order)
+        self.during(order["step"], name)
+        if order["step"] == "archive":
+            return self.batches.pop(0)
         return Response(409 if self.refusing == f"{order['step']} {name}" else 200, "no")
 
 
 @pytest.fixture
 def agents(monkeypatch: pytest.MonkeyPatch) -> Agents:
     found = Agents()
-    monkeypatch.setattr(tested, "collect", lambda _: Report(tuple(found.nodes), (), ()))
+    monkeypatch.setattr(restore_steps, "collect", lambda _: Report(tuple(found.nodes), (), ()))
     monkeypatch.setattr(tested, "reader", lambda _: found.archive)
     monkeypatch.setattr(tested, "catch_up", found.catch_up)
-    monkeypatch.setattr(tested, "call", found.call)
+    monkeypatch.setattr(restore_steps, "call", found.call)
     return found
 
 
@@ -218,7 +253,9 @@ def test_nothing_is_stopped_while_an_instance_is_unreachable(
 ) -> None:
     agents.nodes[1] = {"name": "postgres-1", "error": "no answer in 2 s"}
     assert restore(cluster, "latest", "", prompt=lambda _: "kube-flask") == 1
-    assert "postgres-1 cannot be reached" in capsys.readouterr().err
+    message = capsys.readouterr().err
+    assert "postgres-1 cannot be reached" in message
+    assert "delete pvc data-postgres-1" in message
     assert agents.requests_sent == []
 
 
@@ -327,7 +364,7 @@ def test_the_default_is_the_current_lineage_and_an_older_one_gets_a_warning(
 
 
 def test_a_step_for_the_other_instances_of_a_single_one_succeeds(settings: Settings) -> None:
-    assert _send_step(settings, [], {"step": "begin"}) == []
+    assert send_step(settings, [], {"step": "begin"}) == []
 
 
 def test_set_aside_data_that_blocks_the_only_clone_can_be_deleted(agents: Agents, cluster: Settings) -> None:
@@ -335,3 +372,158 @@ def test_set_aside_data_that_blocks_the_only_clone_can_be_deleted(agents: Agents
     assert (done(cluster), agents.requests_sent) == (1, []), "there is no primary"
     agents.lead()
     assert (done(cluster), agents.requests_sent) == (1, [("done", "postgres-2")])
+
+
+def confirmed(cluster: Settings, at: str = EARLIER) -> int:
+    return restore(cluster, at, "", prompt=lambda _: "kube-flask")
+
+
+def test_the_primary_stops_last_and_archives_all_wal_before_any_data_is_set_aside(agents, cluster, capsys):
+    agents.lead()
+    agents.batches.insert(0, Response(200, '{"left": 7}'))
+    assert confirmed(cluster) == 0
+    assert agents.steps == ["stop"] * 3 + (["archive"] + ["stop"] * 3) * 2 + ["begin"] * 3
+    assert agents.requests_sent[2:4] == [("stop", "postgres-1"), ("archive", "postgres-1")]
+    out = capsys.readouterr().out
+    assert f"To undo it: ha restore --at latest --lineage {LINEAGE}" in out
+    assert "WARNING" not in out
+
+
+def test_a_primary_that_was_elected_meanwhile_archives_too(agents, cluster):
+    agents.lead()
+    agents.batches *= 2
+    agents.during = lambda step, name: agents.elect(2, 5) if step == "archive" else None
+    assert confirmed(cluster) == 0
+    assert [name for step, name in agents.requests_sent if step == "archive"] == ["postgres-1", "postgres-2"]
+
+
+@pytest.mark.parametrize(
+    ("records", "expected"),
+    [
+        ([Record(0, 0, leading=0), Record(0, 0)], ("0", 0)),
+        ([Record(4, 4, leading=3), Record(4, 4, leading=4)], ("1", 4)),
+        ([Record(3, 3, leading=3), Record(5, 5), Lost("empty", blank=True)], None),
+        ([Lost("empty", blank=True), Record()], None),
+    ],
+)
+def test_only_the_primary_of_the_last_epoch_has_every_write(records, expected):
+    nodes = [{"name": str(n), "memory": memory_to_json(one), "whole": True} for n, one in enumerate(records)]
+    assert last_primary(nodes) == expected
+    assert last_primary([node | {"whole": False} for node in nodes]) is None
+
+
+@pytest.mark.parametrize(
+    ("primary", "is_older", "why"),
+    [
+        ({"leads": None, "backup": None}, False, "no instance is primary"),
+        ({}, True, "postgres-1 runs an older release"),
+        ({"backup": {"lineage": LINEAGE, "error": "it is full"}}, False, "the backups fail (it is full)"),
+        ({"backup": {"lineage": LINEAGE, "broken": True}}, False, "WAL was lost before it was archived"),
+    ],
+)
+def test_what_an_undo_may_lack_is_said_before_the_prompt(agents, cluster, capsys, primary, is_older, why):
+    agents.lead()
+    agents.nodes[1] |= primary
+    agents.set_aside["postgres-1"] = None if is_older else []
+    assert restore(cluster, EARLIER, "", prompt=lambda _: "no") == 1
+    out = capsys.readouterr().out
+    assert f"an undo of this restore may lack the writes after 1970-01-01 01:23:20 UTC, because {why}" in out
+    assert "undoes the restore" not in out
+
+
+def test_no_undo_is_offered_for_a_lineage_without_a_backup(agents, cluster, capsys):
+    agents.lead()
+    agents.nodes[1]["backup"] = {"lineage": "20261224-000000-c0c0"}
+    assert restore(cluster, "latest", LINEAGE, prompt=lambda _: "kube-flask") == 0
+    out = capsys.readouterr().out
+    assert "this restore cannot be undone" in out
+    assert "ha restore --at" not in out
+    assert "archive" not in agents.steps
+
+
+@pytest.mark.parametrize(
+    ("at", "answer", "why"),
+    [
+        (EARLIER, Response(500, "it is full"), "postgres-1 cannot archive: it is full"),
+        (EARLIER, Response(400, "unknown step"), "postgres-1 runs an older release"),
+        ("latest", Response(400, "unknown step"), "postgres-1 runs an older release"),
+    ],
+)
+def test_what_an_undo_lacks_is_said_before_any_data_is_set_aside(agents, cluster, capsys, at, answer, why):
+    agents.lead()
+    agents.batches, said = [answer], []
+    agents.during = lambda step, name: said.append(capsys.readouterr().out) if step == "begin" else None
+    assert confirmed(cluster, at) == 0
+    assert any("will lack the writes after" in line and why in line for line in "".join(said).splitlines())
+
+
+def test_a_restore_of_latest_is_aborted_if_it_would_lack_writes(agents, cluster, capsys):
+    agents.lead()
+    agents.batches = [Response(500, "it is full")]
+    assert confirmed(cluster, "latest") == 1
+    assert agents.steps[-3:] == ["release"] * 3
+    assert "begin" not in agents.steps
+    assert "it is full; no data was changed" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize("request_number", range(14))
+def test_a_signal_releases_all_instances_or_lets_all_begin(agents, cluster, capfd, number, request_number):
+    agents.lead()
+    agents.batches.insert(0, Response(200, '{"left": 7}'))
+    agents.during = lambda *_: len(agents.steps) > request_number and signal.raise_signal(number)
+    # The eighth request archives the incomplete segment, which ends the lineage.
+    is_late = request_number >= 7
+    assert confirmed(cluster) == (0 if is_late else 130)
+    assert (agents.steps.count("begin"), agents.steps.count("release")) == ((3, 0) if is_late else (0, 3))
+    assert ("too late to cancel" if is_late else "the instances start again") in capfd.readouterr().err
+
+
+def test_a_restore_goes_on_when_its_terminal_is_gone(agents, cluster, monkeypatch):
+    agents.lead()
+    with open("/dev/full", "w") as gone:
+        agents.during = lambda *_: monkeypatch.setattr(sys, "stdout", gone)
+        assert confirmed(cluster) == 0
+    assert agents.steps.count("begin") == 3
+
+
+@pytest.fixture
+def restored(agents: Agents) -> Agents:
+    agents.nodes = [n | state for n, state in zip(agents.nodes, (PRIMARY, STANDBY, STANDBY), strict=True)]
+    return agents
+
+
+def test_done_lists_the_directories_first_and_deletes_only_those(restored, cluster, capsys):
+    restored.set_aside = {"postgres-1": [BEFORE]}
+    said = []
+    restored.during = lambda *_: said.append(capsys.readouterr().out)
+    assert done(cluster, prompt=pytest.fail) == 0
+    assert "postgres-1  pgdata.before  1,234 MB  set aside 3 d ago" in said[0]
+    assert restored.orders == [{"step": "done", "names": ["pgdata.before"]}]
+
+
+def test_done_asks_on_a_terminal(restored, cluster, monkeypatch):
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+    assert done(cluster, prompt=lambda _: "no") == 1
+    assert done(cluster, prompt=lambda _: signal.raise_signal(signal.SIGTERM)) == 130
+    assert restored.steps == []
+    assert done(cluster, prompt=lambda _: "kube-flask") == 0
+
+
+@pytest.mark.parametrize(("found", "steps"), [([], []), (None, ["done"])], ids=["new agent", "older agent"])
+def test_done_reports_no_deletion_that_it_does_not_know_of(restored, cluster, capsys, found, steps):
+    restored.set_aside = {"postgres-1": found}
+    assert (done(cluster), restored.steps) == (0, steps)
+    assert "was deleted" not in capsys.readouterr().out
+
+
+def test_done_deletes_nothing_while_a_server_runs_in_set_aside_data(restored, cluster, capsys):
+    restored.set_aside["postgres-2"] = [BEFORE | {"pid": 77}]
+    assert (done(cluster), restored.steps) == (1, [])
+    assert "(pid 77) runs in pgdata.before on postgres-2" in capsys.readouterr().err
+
+
+def test_done_fails_while_an_unreachable_instance_may_keep_its_data(restored, cluster, capsys):
+    restored.nodes[2] = {"name": "postgres-2", **SILENT}
+    assert (done(cluster), restored.steps) == (1, ["done"] * 2)
+    assert "postgres-2 cannot be reached" in capsys.readouterr().err
