@@ -19,6 +19,7 @@ from cluster.kind import down, status, up_steps
 from cluster.offline import sources
 from cluster.operations import grow_volumes, installation, partial_restore, restore_names, rotate_passwords
 from cluster.operations import status as any_cluster
+from cluster.operations.options import add_installation_options, add_kubeconfig_option, add_location_options
 from cluster.operations.restore_test import RestoreTest
 from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, exclusive_lock, for_preset
 from cluster.shell import Shell, StepFailed
@@ -69,7 +70,7 @@ def _define_deploy(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--context", required=True, metavar="NAME", help="kubeconfig context; the current context is ignored"
     )
-    _add_kubeconfig_option(command)
+    add_kubeconfig_option(command)
     command.add_argument("--dry-run", action="store_true", help="only show what would be built and changed")
     command.add_argument(
         "--no-build", action="store_true", help="do not use Docker: the registry or the nodes have the images"
@@ -140,7 +141,7 @@ def _define_status(command: argparse.ArgumentParser) -> None:
         "If pods cannot start, it says why, and names the command that corrects it."
     )
     _add_cluster_options(command)
-    _add_location_options(command)
+    add_location_options(command)
     gke.add_status_options(command)
 
 
@@ -159,7 +160,7 @@ def _define_grow(command: argparse.ArgumentParser) -> None:
         "If interrupted, run the same command again to resume."
     )
     command.add_argument("size", metavar="SIZE", help="new size of each volume, such as 20Gi")
-    _add_installation_options(command)
+    add_installation_options(command)
 
 
 def _define_rotate(command: argparse.ArgumentParser) -> None:
@@ -173,7 +174,7 @@ def _define_rotate(command: argparse.ArgumentParser) -> None:
         action="store_true",
         help="with --role, after restarting the application: invalidate its old password and terminate those sessions",
     )
-    _add_installation_options(command)
+    add_installation_options(command)
 
 
 def _define_restore(command: argparse.ArgumentParser) -> None:
@@ -211,7 +212,7 @@ def _define_restore(command: argparse.ArgumentParser) -> None:
         action="store_true",
         help="load the table even if a publication FOR ALL TABLES sends its rows to subscribers",
     )
-    _add_installation_options(command)
+    add_installation_options(command)
 
 
 def _add_cluster_options(command: argparse.ArgumentParser) -> None:
@@ -248,37 +249,6 @@ def _add_build_options(command: argparse.ArgumentParser) -> None:
         default=[],
         metavar="SETTING=VALUE",
         help="one setting, as for synth, such as timing=safe; repeatable",
-    )
-
-
-def _add_installation_options(command: argparse.ArgumentParser) -> None:
-    _add_location_options(command)
-    command.add_argument(
-        "--name",
-        help="the setting `name`, or '' for none; required if the namespace has several installations",
-    )
-
-
-def _add_kubeconfig_option(command: argparse.ArgumentParser) -> None:
-    command.add_argument(
-        "--kubeconfig",
-        type=Path,
-        metavar="FILE",
-        help="kubeconfig to use (default: kubectl's own, and those of the clusters that `up` created)",
-    )
-
-
-def _add_location_options(command: argparse.ArgumentParser) -> None:
-    _add_kubeconfig_option(command)
-    command.add_argument(
-        "--context",
-        metavar="NAME",
-        help="kubeconfig context; required if there are several, because the current context is ignored",
-    )
-    command.add_argument(
-        "--namespace",
-        metavar="NAME",
-        help="required if kube-flask is installed in several namespaces (default: that of ./my.yaml)",
     )
 
 

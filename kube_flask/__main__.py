@@ -37,6 +37,17 @@ def parser() -> argparse.ArgumentParser:
     add("deploy", CLUSTER, "install or update kube-flask on your own cluster")
     add("up", CLUSTER, "create a kind or GKE cluster and deploy kube-flask on it")
     add("status", CLUSTER, "show the cluster's health and which instance is primary")
+    add("psql", "cluster.oncall.psql", "open a superuser's psql session on the primary, on any cluster")
+    add(
+        "sessions",
+        "cluster.oncall.sessions",
+        "show who uses the connections and who blocks whom; end a session",
+    )
+    add(
+        "report",
+        "cluster.oncall.report",
+        "write a redacted archive with the status and logs, for a bug report",
+    )
     add("down", CLUSTER, "delete the cluster that `up` created")
     add("grow", CLUSTER, "enlarge the PostgreSQL volumes online, on any cluster")
     add("rotate", CLUSTER, "rotate passwords and tokens online, on any cluster")

@@ -13,7 +13,7 @@ __all__ = ["typed"]
 
 COMMAND = re.compile(
     r"(?<![\w./-])kube-flask"
-    r"(?= (?:init|import|deploy|up|down|status|grow|rotate|restore|images|synth|settings|chaos)\b)"
+    r"(?= (?:init|import|deploy|up|down|status|psql|sessions|report|grow|rotate|restore|images|synth|settings|chaos)\b)"
 )
 
 
