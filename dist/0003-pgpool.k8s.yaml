@@ -59,6 +59,7 @@ rules:
       - postgres-reader
       - pgpool
       - pgpool-peers
+      - pgpool-rw
     resources:
       - endpoints
     verbs:

@@ -21,6 +21,7 @@ def _leaves_it_healthy() -> None:
 
 
 PRIMARY, BACKUP = 'role{role="primary", pod="postgres-0"}', 'backup_age_seconds{type="any"}'
+SERVES = 'serves_clients{through="pgpool"}'
 HEALTHY = {
     PRIMARY: 1,
     'role{role="primary", pod="postgres-1"}': 0,
@@ -36,6 +37,12 @@ HEALTHY = {
     "volume_size_bytes": 100,
     "pool_clients": 10,
     "pool_places": 200,
+    "pool_pooled_places": 100,
+    "pool_endpoints": 2,
+    SERVES: 1,
+    "commit_wait_seconds": 1,
+    "connections": 20,
+    "connections_limit": 100,
     "certificate_expires_seconds": 1_300_000,
     "archive_backlog": 0,
     "archive_broken": 0,
@@ -46,6 +53,7 @@ HEALTHY = {
 SITE = ["backup.namespace=shared", "site.name=west", "site.first=east"]
 STANDBY = {
     **{PRIMARY: 0, BACKUP: None, "confirming_standbys": 0, "pool_attached": 0, "pool_ready": 0},
+    **{SERVES: 0, "pool_endpoints": 0},
     **{"site_standby": 1, "site_lag_seconds": 20, "site_archive_age_seconds": 610},
 }
 DEPLOYMENTS = (("kube-flask", ""), ("kube-flask", "shop"), ("web", ""))
@@ -82,6 +90,12 @@ def series(values: dict[str, int | None], namespace: str, name: str) -> list[dic
         ([], {'blocked{kind="rollout", target="postgres-2"}': 1}, ["Blocked"]),
         ([], {'identity_unconfirmed{standing="undecided"}': 1}, ["IdentityUnconfirmed"]),
         ([], {"pool_clients": 170}, ["PoolersFull"]),
+        ([], {"pool_pooled_clients": 81}, ["PoolersFull"]),
+        ([], {"connections": 81}, ["ConnectionsAlmostFull"]),
+        ([], {SERVES: 0}, ["ClientsLockedOut"]),
+        ([], {"pool_endpoints": 0}, ["ClientsLockedOut"]),
+        (["postgres.nodes=1"], {"confirming_standbys": 0}, []),
+        (["postgres.nodes=1"], {"confirming_standbys": 0, "commit_wait_seconds": 10}, ["WritesBlocked"]),
         ([], {"certificate_expires_seconds": 1_200_000}, ["CertificateExpires"]),
         (["tls.valid_min=1440"], {"certificate_expires_seconds": 43_000}, []),
         ([], {"archive_backlog": 17, "archive_broken": 1}, ["ArchiveBacklog", "ArchiveBroken"]),
@@ -95,7 +109,7 @@ def series(values: dict[str, int | None], namespace: str, name: str) -> list[dic
         (
             SITE,
             {**STANDBY, "site_standby": 0},
-            ["NoPrimary", "NoPooler", "WritesBlocked", "InstanceDown", "NoBackup"],
+            ["NoPrimary", "NoPooler", "ClientsLockedOut", "WritesBlocked", "InstanceDown", "NoBackup"],
         ),
         (SITE, {**STANDBY, "site_standby": None, 'site_standby{site_name="west"}': 1}, []),
         (SITE, {PRIMARY: 0, 'site_standby{site_name="east"}': 1}, ["NoPrimary"]),
@@ -119,7 +133,7 @@ def test_alerts_fire_only_for_the_deployment_in_trouble(
         given += series({**HEALTHY, **(changed if is_troubled else {})}, namespace, name)
     labels = f'namespace="{troubled[0]}"' + (f', name_prefix="{troubled[1]}"' if troubled[1] else "")
     check = {
-        "expr": 'count by (alertname, namespace, name_prefix) (ALERTS{alertstate="firing"})',
+        "expr": 'group by (alertname, namespace, name_prefix) (ALERTS{alertstate="firing"})',
         "eval_time": "2h",
         "exp_samples": [{"labels": f'{{alertname="{one}", {labels}}}', "value": 1} for one in firing],
     }

@@ -14,6 +14,7 @@ import psycopg2
 import pytest
 
 from chaos.clients.postgres import Endpoint, parameters
+from chaos.targets.health import STATUS
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl, Refused
@@ -76,7 +77,7 @@ def refusal(endpoint: Endpoint) -> dict[str, str]:
 
 def connection_counts(kubectl: Kubectl, instance: str, pod: str) -> dict[str, int]:
     """Return a pooler's connection counts from `ha status`."""
-    answer = json.loads(kubectl("exec", instance, "--container=postgres", "--", "ha", "status", "--json"))
+    answer = json.loads(kubectl("exec", instance, "--container=postgres", "--", "sh", "-c", STATUS))
     [found] = [pool["crowd"] for pool in answer["pools"] if pool["name"] == pod]
     return dict(found)
 

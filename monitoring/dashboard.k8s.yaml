@@ -1076,7 +1076,7 @@ data:
        "gridPos": {
         "x": 0,
         "y": 25,
-        "w": 6,
+        "w": 8,
         "h": 7
        },
        "datasource": {
@@ -1118,12 +1118,124 @@ data:
       {
        "id": 19,
        "type": "timeseries",
+       "title": "Connections on the primary",
+       "description": "At the limit, which is max_connections without the reserved slots, the primary rejects further clients.",
+       "gridPos": {
+        "x": 8,
+        "y": 25,
+        "w": 8,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "max(kube_flask_connections{namespace=\"$namespace\", name_prefix=\"${name}\"})",
+         "legendFormat": "in use",
+         "instant": false,
+         "range": true
+        },
+        {
+         "refId": "B",
+         "expr": "max(kube_flask_connections_limit{namespace=\"$namespace\", name_prefix=\"${name}\"})",
+         "legendFormat": "limit",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short",
+         "min": 0,
+         "noValue": "no data",
+         "mappings": [],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "showLegend": true,
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi"
+        }
+       }
+      },
+      {
+       "id": 20,
+       "type": "state-timeline",
+       "title": "New clients are served",
+       "description": "Whether a new login works, at the primary and through every pooler. If not, `ha status` says why.",
+       "gridPos": {
+        "x": 16,
+        "y": 25,
+        "w": 8,
+        "h": 7
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "expr": "min by (through) (kube_flask_serves_clients{namespace=\"$namespace\", name_prefix=\"${name}\"})",
+         "legendFormat": "{{through}}",
+         "instant": false,
+         "range": true
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short",
+         "min": 0,
+         "noValue": "no data",
+         "mappings": [
+          {
+           "type": "value",
+           "options": {
+            "0": {
+             "text": "no",
+             "color": "red"
+            },
+            "1": {
+             "text": "yes",
+             "color": "green"
+            }
+           }
+          }
+         ],
+         "color": {
+          "mode": "palette-classic"
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "mergeValues": true,
+        "showValue": "auto",
+        "legend": {
+         "showLegend": false
+        }
+       }
+      },
+      {
+       "id": 21,
+       "type": "timeseries",
        "title": "PgBouncer clients",
        "description": "On pgpool:6432. If clients wait long while PgBouncer is not paused, transactions are slow or pgpool.pooled_sessions is too small.",
        "gridPos": {
-        "x": 6,
-        "y": 25,
-        "w": 6,
+        "x": 0,
+        "y": 32,
+        "w": 8,
         "h": 7
        },
        "datasource": {
@@ -1170,14 +1282,14 @@ data:
        }
       },
       {
-       "id": 20,
+       "id": 22,
        "type": "timeseries",
        "title": "Time PgBouncer was paused",
        "description": "Share of time in which pgpool:6432 held transactions, during a switchover or without a primary.",
        "gridPos": {
-        "x": 12,
-        "y": 25,
-        "w": 6,
+        "x": 8,
+        "y": 32,
+        "w": 8,
         "h": 7
        },
        "datasource": {
@@ -1217,14 +1329,14 @@ data:
        }
       },
       {
-       "id": 21,
+       "id": 23,
        "type": "timeseries",
        "title": "Rejected and disconnected clients",
        "description": "Rejected: a pooler was full. Disconnected: a PgBouncer transaction was running on a former primary.",
        "gridPos": {
-        "x": 18,
-        "y": 25,
-        "w": 6,
+        "x": 16,
+        "y": 32,
+        "w": 8,
         "h": 7
        },
        "datasource": {
@@ -1271,13 +1383,13 @@ data:
        }
       },
       {
-       "id": 22,
+       "id": 24,
        "type": "timeseries",
        "title": "WAL written",
        "description": "The rate at which the primary writes WAL.",
        "gridPos": {
         "x": 0,
-        "y": 32,
+        "y": 39,
         "w": 8,
         "h": 7
        },
@@ -1318,13 +1430,13 @@ data:
        }
       },
       {
-       "id": 23,
+       "id": 25,
        "type": "timeseries",
        "title": "Todo: requests",
        "description": "By HTTP status. Retried: requests that needed more than one attempt at the database.",
        "gridPos": {
         "x": 8,
-        "y": 32,
+        "y": 39,
         "w": 8,
         "h": 7
        },
@@ -1372,13 +1484,13 @@ data:
        }
       },
       {
-       "id": 24,
+       "id": 26,
        "type": "timeseries",
        "title": "Todo: latency",
        "description": "Estimated from histogram buckets, the smallest of which is 10 ms.",
        "gridPos": {
         "x": 16,
-        "y": 32,
+        "y": 39,
         "w": 8,
         "h": 7
        },
@@ -1426,12 +1538,12 @@ data:
        }
       },
       {
-       "id": 25,
+       "id": 27,
        "type": "row",
        "title": "PostgreSQL statistics",
        "gridPos": {
         "x": 0,
-        "y": 39,
+        "y": 46,
         "w": 24,
         "h": 1
        },
@@ -1439,13 +1551,13 @@ data:
        "panels": []
       },
       {
-       "id": 26,
+       "id": 28,
        "type": "state-timeline",
        "title": "Exporter connectivity",
        "description": "exporter-0 monitors postgres-0, and so on. A gap means that the exporter did not respond.",
        "gridPos": {
         "x": 0,
-        "y": 40,
+        "y": 47,
         "w": 8,
         "h": 7
        },
@@ -1497,13 +1609,13 @@ data:
        }
       },
       {
-       "id": 27,
+       "id": 29,
        "type": "timeseries",
        "title": "Connections",
        "description": "As a share of max_connections. A full instance rejects further connections.",
        "gridPos": {
         "x": 8,
-        "y": 40,
+        "y": 47,
         "w": 8,
         "h": 7
        },
@@ -1544,13 +1656,13 @@ data:
        }
       },
       {
-       "id": 28,
+       "id": 30,
        "type": "timeseries",
        "title": "Transactions",
        "description": "Commits per instance, and rollbacks on all instances. Includes kube-flask's own health checks.",
        "gridPos": {
         "x": 16,
-        "y": 40,
+        "y": 47,
         "w": 8,
         "h": 7
        },
@@ -1598,13 +1710,13 @@ data:
        }
       },
       {
-       "id": 29,
+       "id": 31,
        "type": "timeseries",
        "title": "Cache hit ratio",
        "description": "Share of blocks found in shared_buffers. The others came from the page cache or the disk.",
        "gridPos": {
         "x": 0,
-        "y": 47,
+        "y": 54,
         "w": 8,
         "h": 7
        },
@@ -1645,13 +1757,13 @@ data:
        }
       },
       {
-       "id": 30,
+       "id": 32,
        "type": "timeseries",
        "title": "Locks",
        "description": "On all instances. If sessions wait long, check the longest transaction.",
        "gridPos": {
         "x": 8,
-        "y": 47,
+        "y": 54,
         "w": 8,
         "h": 7
        },
@@ -1706,13 +1818,13 @@ data:
        }
       },
       {
-       "id": 31,
+       "id": 33,
        "type": "timeseries",
        "title": "Longest transaction",
        "description": "An open transaction holds its locks, and keeps VACUUM from removing rows that it might see.",
        "gridPos": {
         "x": 16,
-        "y": 47,
+        "y": 54,
         "w": 8,
         "h": 7
        },
@@ -1753,13 +1865,13 @@ data:
        }
       },
       {
-       "id": 32,
+       "id": 34,
        "type": "timeseries",
        "title": "Slowest queries",
        "description": "Mean execution time per call. By database and queryid. For the SQL text, query pg_stat_statements in the database exporter.",
        "gridPos": {
         "x": 0,
-        "y": 54,
+        "y": 61,
         "w": 12,
         "h": 7
        },
@@ -1800,13 +1912,13 @@ data:
        }
       },
       {
-       "id": 33,
+       "id": 35,
        "type": "timeseries",
        "title": "Queries by total time",
        "description": "Execution time per second over all calls: 1 equals one fully busy session. By database and queryid. For the SQL text, query pg_stat_statements in the database exporter.",
        "gridPos": {
         "x": 12,
-        "y": 54,
+        "y": 61,
         "w": 12,
         "h": 7
        },

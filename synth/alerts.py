@@ -13,7 +13,7 @@ __all__ = ["rules"]
 
 METRIC = re.compile(r"\b(kube_flask_\w+)(?:\{([^}]*)\})?")
 HOUR_S, DAY_S = 3600, 86400
-NEED_A_PRIMARY = ("NoPrimary", "NoPooler", "WritesBlocked", "InstanceDown", "NoBackup")
+NEED_A_PRIMARY = ("NoPrimary", "NoPooler", "ClientsLockedOut", "WritesBlocked", "InstanceDown", "NoBackup")
 """The alerts that a healthy standby site would raise."""
 
 
@@ -50,7 +50,7 @@ def _rule(alert: Alert, settings: Settings) -> dict[str, Any]:
     expr = alert.expr
     if settings.site.name and alert.name in NEED_A_PRIMARY:
         # One Prometheus may have both sites under the same labels. Agents of older releases do not name their site.
-        expr += f' unless on () kube_flask_site_standby{{site_name=~"{settings.site.name}|"}} == 1'
+        expr = f'({expr}) unless on () kube_flask_site_standby{{site_name=~"{settings.site.name}|"}} == 1'
     expr = METRIC.sub(lambda metric: f"{metric[1]}{{{', '.join(filter(None, (ours, metric[2])))}}}", expr)
     # Aggregations and absent() drop these labels, and Alertmanager needs them to tell deployments apart.
     labels = {"severity": alert.severity, "namespace": settings.namespace, NAME_LABEL: settings.name}
@@ -91,11 +91,19 @@ def _availability(settings: Settings) -> list[Alert]:
             "PgBouncer in {{ $labels.pod }} does not answer, although the pod gets clients: read its log",
         ),
         Alert(
-            "WritesBlocked",
-            f"max(kube_flask_confirming_standbys) < {settings.sync_standbys}",
+            "ClientsLockedOut",
+            "kube_flask_serves_clients == 0 or max(kube_flask_pool_endpoints) == 0",
             "1m",
             "critical",
-            "Commits are blocked: too few standbys acknowledge writes",
+            "New clients cannot log in or write: `kube-flask status` names the cause",
+        ),
+        Alert(
+            "WritesBlocked",
+            f"max(kube_flask_confirming_standbys) < {settings.sync_standbys} "
+            "or max(kube_flask_commit_wait_seconds) >= 10",
+            "1m",
+            "critical",
+            "Commits are blocked: too few standbys acknowledge writes, or a disk is stalled",
         ),
         Alert(
             "InstanceDown",
@@ -171,10 +179,18 @@ def _upkeep(settings: Settings) -> list[Alert]:
         ),
         Alert(
             "PoolersFull",
-            "sum(kube_flask_pool_clients) > 0.8 * sum(kube_flask_pool_places)",
+            "kube_flask_pool_clients > 0.8 * kube_flask_pool_places "
+            "or kube_flask_pool_pooled_clients > 0.8 * kube_flask_pool_pooled_places",
             "5m",
             "warning",
-            "More than 80 % of pgpool's connection slots are in use; at 100 % new clients are refused",
+            "A pooler in {{ $labels.pod }} has more than 80 % of its clients: run `kube-flask sessions`",
+        ),
+        Alert(
+            "ConnectionsAlmostFull",
+            "max(kube_flask_connections / kube_flask_connections_limit) > 0.8",
+            "5m",
+            "warning",
+            "More than 80 % of the primary's connections are in use: run `kube-flask sessions`",
         ),
         Alert(
             "CertificateExpires",

@@ -203,6 +203,20 @@ LOAD = (
             unit="percentunit",
         ),
         Panel(
+            "Connections on the primary",
+            "At the limit, which is max_connections without the reserved slots, the primary rejects further clients.",
+            {"in use": "max(kube_flask_connections)", "limit": "max(kube_flask_connections_limit)"},
+        ),
+        Panel(
+            "New clients are served",
+            "Whether a new login works, at the primary and through every pooler. If not, `ha status` says why.",
+            {"{{through}}": "min by (through) (kube_flask_serves_clients)"},
+            "state-timeline",
+            words={0: ("no", RED), 1: ("yes", GREEN)},
+        ),
+    ),
+    (
+        Panel(
             "PgBouncer clients",
             "On pgpool:6432. If clients wait long while PgBouncer is not paused, transactions are slow or "
             "pgpool.pooled_sessions is too small.",

@@ -108,11 +108,15 @@ def judge_controllers(silent_s: Mapping[str, float]) -> list[str]:
 
 
 def judge_agents(output: str, pod: str, members: int) -> list[str]:
-    """Return the problems listed in the output of `ha status --json`."""
+    """Return the problems listed in the output of `ha status --json`, except those that clients cause.
+
+    An experiment's own load may fill a connection limit. That does not mean that the platform has not recovered.
+    """
     try:
         status = json.loads(output)
+        problems = [why for why in status["why"] if why not in status.get("workload", ())]
         unknown = len(status["nodes"]) < members
-        return [*(f"{why}." for why in status["why"]), *([UNKNOWN] if unknown else [])]
+        return [*(f"{why}." for why in problems), *([UNKNOWN] if unknown else [])]
     except (ValueError, KeyError, TypeError):
         return [f"`ha status` in {pod} printed {' '.join(output.split())[:200]!r}."]
 

@@ -92,8 +92,12 @@ def _unusable(shell: Shell, installation: Installation, settings: Settings) -> s
         kubectl.run("get", "--raw=/version")
         shell.announce("note: `ha status` was not checked, for lack of permission to run it")
         return ""
-    if not status.ha_status(kubectl, installation.selector(STATEFUL_SET))[1]:
+    output, _ = status.ha_status(kubectl, installation.selector(STATEFUL_SET), "--json")
+    # Clients that fill a limit would never end this wait, and the deployment may be the one that raises the limit.
+    if (by_clients := status.workload_problems(output)) is None:
         return "`ha status` to report a healthy cluster"
+    for message in by_clients:
+        shell.announce(f"warning: {message}")
     if settings.restore.lineage:
         # A restored cluster may be held read-only at its recovery target, without the databases declared since.
         return ""

@@ -24,11 +24,12 @@ __all__ = [
     "site_phase",
     "site_state",
     "start_problems",
+    "workload_problems",
 ]
 
 BAD_SETTINGS = 2
 """The exit code of `ha` if the settings rule a command out. All pods share them, so no other pod need be tried."""
-HA_STATUS_S = 20
+HA_STATUS_S = 30
 
 
 def show(installation: Installation, shell: Shell, console: Console) -> int:
@@ -101,9 +102,19 @@ def paragraph(problem: Problem) -> str:
     return text + (f":\n\n    {problem.command}" if problem.command else "")
 
 
-def ha_status(kubectl: Kubectl, selector: str) -> tuple[str, bool]:
+def ha_status(kubectl: Kubectl, selector: str, *flags: str) -> tuple[str, bool]:
     """Return the output of `ha status` from the first selected pod that responds, and whether it reports health."""
-    return _ha(kubectl, selector, "status")
+    return _ha(kubectl, selector, "status", *flags)
+
+
+def workload_problems(output: str) -> list[str] | None:
+    """Return the problems in the output of `ha status --json` if clients cause all of them, and otherwise None."""
+    try:
+        report = json.loads(output)
+        # Releases up to 0.15 report no such problems.
+        return list(report["why"]) if set(report["why"]) <= set(report.get("workload", ())) else None
+    except (ValueError, KeyError, TypeError):
+        return None
 
 
 def _ha(kubectl: Kubectl, selector: str, *arguments: str) -> tuple[str, bool]:

@@ -8,10 +8,9 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
-from http import HTTPStatus
-from itertools import chain, compress
+from itertools import chain
 from operator import itemgetter
 from typing import Any
 
@@ -20,12 +19,14 @@ from rich.table import Table
 
 from ha.backup.report import line as backup_line
 from ha.backup.report import warnings as backup_warnings
+from ha.base.names import named
 from ha.base.settings import MAX_VOTERS, NO_BACKUPS, Backup, Member, Settings
+from ha.commands.client_access import Problem, access_problems, connections_line, limit_warnings, with_checks
 from ha.commands.missing_objects import MissingObjects
 from ha.commands.unlock_advice import unlock_advice
 from ha.corruption.report import corruption_problems, corruption_warnings
 from ha.net.http import HttpStatusError, RequestError, RequestTimeout, call
-from ha.net.services import missing_services, running_pool_addresses
+from ha.net.services import CLIENT_SERVICE, missing_services, ready_poolers, running_pool_addresses
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.monitoring.login_check import SLOW_LOGIN_S
 from ha.postgres.monitoring.status import CLOSED
@@ -54,6 +55,7 @@ NO_FAILOVER = (
     "postgres.nodes is 1, so there is no failover, and only a backup survives the loss of the volume"
 )
 NO_POOLER = "no pooler pod was found behind the pgpool Service"
+NO_ENDPOINT = "the Service {service} has no ready pooler pod: run `kubectl describe service {service}`"
 ENLARGE = "enlarge its volume (kubectl edit pvc data-{name}) or delete data"
 
 
@@ -67,6 +69,10 @@ class Report:
     backup: Backup = NO_BACKUPS
     services: tuple[str, ...] = ()
     """Warnings about Services and other objects that are missing."""
+    workload: tuple[str, ...] = ()
+    """Those of `why` that clients or their settings cause, such as a full connection limit."""
+    hosts: Mapping[str, str] = field(default_factory=dict)
+    """The address of each agent, by name."""
 
     @property
     def warnings(self) -> list[str]:
@@ -86,6 +92,7 @@ class Report:
             *disk_space_warnings(self.nodes),
             *corruption_warnings(self.nodes),
             *slow,
+            *limit_warnings([*self.nodes, *self.pools]),
             *pending_upgrade(self.nodes),
             *undone,
             *site.warnings(self.nodes),
@@ -94,13 +101,13 @@ class Report:
 
     @property
     def healthy(self) -> bool:
-        """Whether all instances are up and on one timeline, and all pooler pods agree on the primary."""
+        """Whether no problem was found. Clients' logins and commits count only after `with_client_access`."""
         return not self.why
 
     def to_json(self) -> dict[str, Any]:
         """Return the output of `--json`."""
         document = {"nodes": self.nodes, "pools": self.pools, "healthy": self.healthy, "why": self.why}
-        return {**document, "warnings": self.warnings}
+        return {**document, "warnings": self.warnings, "workload": self.workload}
 
 
 def _wanted_members(nodes: Sequence[AgentStatus]) -> int:
@@ -110,7 +117,8 @@ def _wanted_members(nodes: Sequence[AgentStatus]) -> int:
 def pending_upgrade(nodes: Sequence[AgentStatus]) -> list[str]:
     """Return a warning if the primary runs an older major version than the settings ask for."""
     return [
-        f"the data is from PostgreSQL {node['major']}, and postgres.version is {node['wanted_major']}: run `ha upgrade`"
+        f"the data is from PostgreSQL {node['major']}, and postgres.version is {node['wanted_major']}: "
+        "run `ha upgrade` while the cluster is healthy"
         for node in nodes
         if node.get("role") == "primary" and node.get("major", 0) < node.get("wanted_major", 0)
     ]
@@ -277,30 +285,35 @@ def collect(settings: Settings) -> Report:
             )
         )
     pool_answers = answers[len(targets) :]
+    hosts = {one.name: one.host for one in instances}
+    hosts |= {answer["name"]: address for answer, (address, _) in zip(pool_answers, pools, strict=True)}
     pool_answers.sort(key=lambda pool: str(pool["name"]))
     why = tuple(find_problems(node_answers, pool_answers))
     if why and _wanted_members(node_answers) > 1:
         why += tuple(unlock_advice(settings, node_answers))
     services = missing_services([one for one, answer in by_instance.items() if "error" not in answer])
-    return Report(tuple(node_answers), tuple(pool_answers), why, settings.backup, tuple(services))
+    return Report(
+        tuple(node_answers), tuple(pool_answers), why, settings.backup, tuple(services), hosts=hosts
+    )
 
 
-def _pgbouncer_problems(settings: Settings) -> list[str]:
-    """Return a message for each pooler pod whose agent cannot query its PgBouncer."""
+def with_client_access(settings: Settings, report: Report) -> Report:
+    """Return the report with what new clients experience, which takes seconds if their logins fail.
 
-    def is_down(address: str) -> bool:
-        try:
-            return (
-                call("GET", settings, address, "pooled", TIMEOUT_S).status_code
-                == HTTPStatus.SERVICE_UNAVAILABLE
-            )
-        except RequestError:
-            return False  # `collect` reports an unreachable pod.
-
-    addresses = running_pool_addresses(settings) if settings.pooled else []
-    with ThreadPoolExecutor(len(addresses) or 1) as threads:
-        down = compress(addresses, threads.map(is_down, addresses))
-        return [f"PgBouncer does not answer in the pooler pod at {address}: read its log" for address in down]
+    Only `ha status` does this. Other commands must also work while clients fill a limit.
+    """
+    primaries = [node["name"] for node in report.nodes if node.get("role") == "primary"]
+    if not primaries or site.phase(report.nodes) == "standby" or settings.failpoints.on("status-blind"):
+        return report
+    hosts = {name: report.hosts[name] for name in (*primaries, *(pool["name"] for pool in report.pools))}
+    agents = with_checks(settings, [*report.nodes, *report.pools], hosts)
+    nodes, pools = tuple(agents[: len(report.nodes)]), tuple(agents[len(report.nodes) :])
+    found = access_problems(nodes, pools)
+    if ready_poolers(settings) == 0:
+        found.append(Problem(NO_ENDPOINT.format(service=named(settings, CLIENT_SERVICE))))
+    why = (*report.why, *(one.message for one in found))
+    workload = tuple(one.message for one in found if one.by_workload)
+    return replace(report, nodes=nodes, pools=pools, why=why, workload=workload)
 
 
 def current_settings(settings: Settings, nodes: Sequence[AgentStatus]) -> Settings:
@@ -364,7 +377,8 @@ def render(report: Report, cluster: str, console: Console) -> None:
     console.print(table)
     for pool in report.pools:
         console.print(_pooler_line(pool), highlight=False, markup=False)
-    for line in filter(None, (backup_line(report.nodes, time.time()), site.line(report.nodes))):
+    lines = connections_line(report.nodes), backup_line(report.nodes, time.time()), site.line(report.nodes)
+    for line in filter(None, lines):
         console.print(line, highlight=False, markup=False)
     for message in report.why:
         # A message may contain a command, which line breaks would ruin.
@@ -419,10 +433,9 @@ def _pooler_line(pool: AgentStatus) -> str:
 def status(settings: Settings, as_json: bool = False) -> int:
     """Print the cluster's state. Return 0 if it is healthy, else 1. Raises SettingsError."""
     missing = MissingObjects()
-    report = collect(settings)
+    report = with_client_access(settings, collect(settings))
     # The API server's answer replaces what `collect` has inferred from DNS.
-    pooled = [] if site.phase(report.nodes) == "standby" else _pgbouncer_problems(settings)
-    why = (*report.why, *pooled, *missing.problems())
+    why = (*report.why, *missing.problems())
     report = replace(report, why=why, services=missing.warnings() or report.services)
     if as_json:
         print(json.dumps(report.to_json(), indent=2))

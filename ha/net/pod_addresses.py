@@ -85,6 +85,15 @@ class PodAddresses:
         subsets, keys = endpoints.get("subsets") or (), ("addresses", "notReadyAddresses")
         return sorted({one["ip"] for subset in subsets for key in keys for one in subset.get(key) or ()})
 
+    def count_ready(self, service: str, within_s: float) -> int | None:
+        """Return the number of ready pods behind a Service; 0 if it does not exist."""
+        endpoints = self._read(f"endpoints/{service}", within_s)
+        if endpoints is None:
+            return None
+        return len(
+            {one["ip"] for subset in endpoints.get("subsets") or () for one in subset.get("addresses") or ()}
+        )
+
     def _read(self, path: str, within_s: float) -> dict[str, Any] | None:
         with self._lock:
             request = self._requests.get(path)

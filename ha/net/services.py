@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ha.base.names import all_poolers
+from ha.base.names import all_poolers, named
 from ha.base.settings import Member, Settings
 from ha.net.hosts_file import TRY_S, addresses, lookup
 from ha.net.pod_addresses import PODS
 
-__all__ = ["missing_services", "pool_addresses", "running_pool_addresses"]
+__all__ = ["CLIENT_SERVICE", "missing_services", "pool_addresses", "ready_poolers", "running_pool_addresses"]
 
 API_S = 1.0
+CLIENT_SERVICE = "pgpool-rw"
 
 
 def pool_addresses(settings: Settings) -> list[str]:
@@ -23,6 +24,11 @@ def pool_addresses(settings: Settings) -> list[str]:
 def running_pool_addresses(settings: Settings) -> list[str]:
     """Leave out terminating pods if the API answers. On a dead node, a replaced pod stays terminating for ever."""
     return PODS.of_service(settings.pools.partition(".")[0], API_S) or pool_addresses(settings)
+
+
+def ready_poolers(settings: Settings) -> int | None:
+    """Return the number of pods to which the read-write Service sends clients, or None if the API does not say."""
+    return PODS.count_ready(named(settings, CLIENT_SERVICE), API_S)
 
 
 def missing_services(answering: Sequence[Member]) -> list[str]:

@@ -30,6 +30,7 @@ from ha.net import promotion_feed
 from ha.net.certificate_reload import expiry
 from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.net.identity import identity_route
+from ha.node.serving_api import ServingApi
 from ha.pods.blocks import Block, block_family
 from ha.postgres.monitoring.disk_activity import agent_waits_for_disk
 from ha.postgres.monitoring.status import ROLES, NodeStatus
@@ -80,6 +81,7 @@ def routes(instance: Instance, decider: Decider, blocks: Callable[[], Sequence[B
             None,
             instance.actions.promotions.subscribed,
         ),
+        Route("GET", "/serving", api.serving.answer, reads),
         Route("GET", "/failovers", api.failovers, reads),
         Route("GET", "/decisions", api.decisions, reads),
         Route("GET", "/metrics", api.metrics, reads),
@@ -109,6 +111,7 @@ class Endpoints:
     ) -> None:
         self._blocks = blocks
         self._instance, self._decider, self._ask = instance, decider, decider.requests.ask
+        self.serving = ServingApi(instance)
         self._registry = registry(
             lambda: chain(
                 families(
@@ -117,6 +120,7 @@ class Endpoints:
                     instance.phases.epoch,
                     instance.databases.problems,
                 ),
+                self.serving.families(),
                 [state_family(decider.state), block_family(blocks())],
                 [identity_family(instance.installation.now, instance.settings.restore_purpose)],
                 corruption_families(instance.status(), instance.checksum_scan.failures),
@@ -156,6 +160,7 @@ class Endpoints:
             "resizing": self._instance.scaling.why,
             "hold_pools_s": self._instance.switchover.pools.within_s,
             "hold_for_s": self._instance.switchover.pools.for_s,
+            "commit_wait_s": round(self._instance.actions.prober.commit_wait_s, 1),
             "wanted_major": wanted_major(self._instance.settings),
             "failpoints": self._instance.settings.failpoints.active,
             "undone": (

@@ -6,6 +6,7 @@ A round is one pass of the agent's loop, which queries the PostgreSQL instances 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import asdict
 from itertools import chain
 from typing import Any
 
@@ -16,11 +17,14 @@ from ha.base.process import CommandFailed
 from ha.base.terminations import termination_families
 from ha.net.certificate_reload import expiry
 from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
+from ha.net.services import ready_poolers
 from ha.pgpool.children import Usage
 from ha.pgpool.pgbouncer_control import PooledPort
 from ha.pgpool.pooler_state import Pool
 from ha.pgpool.recycling import Recycler
+from ha.pgpool.serving import PoolerChecks
 from ha.pgpool.status import PoolFacts, view_primary
+from ha.postgres.monitoring.serving import ANSWER_S, SCRAPE_S, serving_family
 from ha.postgres.sessions.sql import QueryFailed
 
 __all__ = ["families", "reconnect_route", "routes"]
@@ -36,11 +40,12 @@ POOL = f"{PREFIX}pool_"
 
 def routes(pool: Pool, token: str | Callable[[str], bool], recycler: Recycler | None = None) -> list[Route]:
     """Return the agent's routes. token: the read-only API token, which is the only token that pooler pods have."""
-    probe = pool.observer.probe
+    probe, checks = pool.observer.probe, PoolerChecks(pool)
     shown = registry(
         lambda: chain(
             families(pool.facts, pool.agreed_s, probe.ready, pool.taken, pool.usage),
             _pooled_families(pool.pooled) if pool.pooled else (),
+            _serving_families(pool, checks),
             expiry(pool.settings.run),
             termination_families(),
         )
@@ -57,6 +62,10 @@ def routes(pool: Pool, token: str | Callable[[str], bool], recycler: Recycler | 
             return Answer(200, "PgBouncer holds its clients during a major upgrade")
         return Answer(200 if probe.ready else 503, f"SELECT 1 through pgpool: {probe.last}")
 
+    def serving(_: Any) -> Answer:
+        """Log in at both ports, as a new client would."""
+        return Answer(200, {name: asdict(one) for name, one in checks.verdicts(ANSWER_S).items() if one})
+
     def wake(_: Any) -> Answer:
         """Start a round at once, because an instance was promoted. Agents up to release 0.14 call this."""
         pool.wake()
@@ -66,6 +75,7 @@ def routes(pool: Pool, token: str | Callable[[str], bool], recycler: Recycler | 
         Route("GET", "/livez", live),
         Route("GET", "/readyz", ready),
         Route("GET", "/status", lambda _: Answer(200, pool.status()), token),
+        Route("GET", "/serving", serving, token),
         Route("GET", "/metrics", lambda _: metrics_text(shown), token),
         Route("POST", "/wake", wake, token),
         *(_pooled_routes(pool.pooled, token) if pool.pooled else ()),
@@ -107,6 +117,12 @@ def _pooled_routes(pooled: PooledPort, token: str | Callable[[str], bool]) -> li
     return [Route("GET", "/pooled", busy, token), Route("POST", "/hold", hold, token)]
 
 
+def _serving_families(pool: Pool, checks: PoolerChecks) -> Iterator[Metric]:
+    yield serving_family(checks.verdicts(SCRAPE_S))
+    if (ready := ready_poolers(pool.settings)) is not None:
+        yield GaugeMetricFamily(f"{POOL}endpoints", "Ready pods behind the read-write Service.", value=ready)
+
+
 def _pooled_families(pooled: PooledPort) -> Iterator[Metric]:
     name = f"{POOL}pooled_"
     yield GaugeMetricFamily(f"{name}held", "Whether PgBouncer holds new transactions.", value=pooled.is_held)
@@ -114,6 +130,7 @@ def _pooled_families(pooled: PooledPort) -> Iterator[Metric]:
     yield CounterMetricFamily(
         f"{name}cut_off", "Clients closed after a primary change.", value=pooled.cut_off
     )
+    yield GaugeMetricFamily(f"{name}places", "PgBouncer's client limit.", value=pooled.pgbouncer.client_limit)
     try:
         clients, waiting = pooled.count()
     except QueryFailed:

@@ -176,7 +176,7 @@ class Pgbouncer(Child):
         child = self._spawn([PGBOUNCER, str(self._run / INI)], process_group=0, env=os.environ | ENVIRONMENT)
         resource.prlimit(child.pid, resource.RLIMIT_NOFILE, (self._max_files, self._max_files))
         self._restarts.started_at = now
-        log.info("PgBouncer started, pid %d, for %d clients", child.pid, self._clients)
+        log.info("PgBouncer started, pid %d, for %d clients", child.pid, self.client_limit)
 
     def stop(self) -> None:
         """Stop PgBouncer at once. After SIGTERM or SIGINT it would wait for clients, and ignore RESUME meanwhile."""
@@ -188,7 +188,13 @@ class Pgbouncer(Child):
         return any((stat := process(pid)) and stat[1] == "R" for pid in self.pids)
 
     @property
-    def _clients(self) -> int:
+    def lookup_login(self) -> tuple[int, dict[str, str]]:
+        """PgBouncer's port, and libpq's `user` and `password` for the role with which it looks up passwords."""
+        login = twin_logins.login(self._settings.secrets, "monitor")
+        return self._pooled.port, login | {"user": self._lookup_role.name}
+
+    @property
+    def client_limit(self) -> int:
         """The client limit, capped by the file limit. Without a free descriptor a client hangs and is not refused."""
         return max(1, min(self._pooled.clients, self._max_files - SPARE_FILES))
 
@@ -247,7 +253,7 @@ class Pgbouncer(Child):
             redirects=self.redirects.databases,
             server_port=settings.port,
             pooled=self._pooled,
-            clients=self._clients,
+            clients=self.client_limit,
             peer_id=peer_id(_own_address(address)),
             peers={peer_id(peer): peer for peer in peers},
             auth_file=AUTH_FILE,

@@ -77,6 +77,11 @@ class SessionGate:
         """The primary that requested the last hold, and when that hold expires. PgBouncer follows it too."""
         self._publish(time.monotonic())
 
+    @property
+    def is_open(self) -> bool:
+        """Whether logins may go to the primary."""
+        return bool(self._open.value)
+
     def follow(self, facts: PoolFacts, now: float) -> None:
         """Update the flags from the instances' latest answers."""
         with self._lock:

@@ -18,7 +18,7 @@ __all__ = ["INSTANCES", "RBAC", "add_agent_service_account", "add_bound_role", "
 RBAC = "rbac.authorization.k8s.io"
 INSTANCES = [*(f"postgres-{i}" for i in range(5)), *(f"postgres-reader-{i}" for i in range(4))]
 """Every pod name that an instance can have, so that scaling needs no RBAC change."""
-SERVICES = ["postgres", "postgres-reader", "pgpool", "pgpool-peers"]
+SERVICES = ["postgres", "postgres-reader", "pgpool", "pgpool-peers", "pgpool-rw"]
 
 
 def add_agent_service_account(

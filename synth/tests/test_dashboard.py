@@ -22,11 +22,13 @@ from app.cluster import PHASES as WORDS
 from ha.backup.report import families as backup_families
 from ha.failover.phases import PHASES, durations
 from ha.node.api import families as node_families
+from ha.node.serving_api import serving_families
 from ha.pgpool.api import _pooled_families as pooled_families
 from ha.pgpool.api import families as pool_families
 from ha.pgpool.children import Usage
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_reconcile import nodes, view
+from ha.postgres.monitoring.serving import Verdict
 from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch
 from synth import dashboard
@@ -58,9 +60,12 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Served:
     todo = subprocess.check_output([sys.executable, "-c", APPLICATION], cwd=ROOT, env=environ, text=True)
     families = [
         *node_families(me, durations(dict.fromkeys(PHASES, 1.0)), Epoch(4), ["role a: why"]),
+        *serving_families(Verdict(used=1, limit=2), 0.5),
         *backup_families({"backlog": 0, "broken": False, "last": 1, "last_full": 1, "proven": 1}, 2),
         *pool_families(PoolFacts(view("p s s"), nodes("P2@3 P2@4 ?")), 0, True, {}, Usage(3, 50, 1, 4, 9)),
-        *pooled_families(Mock(is_held=False, held_s=0, cut_off=0, count=lambda: (1, 0))),
+        *pooled_families(
+            Mock(is_held=False, held_s=0, cut_off=0, pgbouncer=Mock(client_limit=9), count=lambda: (1, 0))
+        ),
         *text_string_to_metric_families(todo),
         *text_string_to_metric_families(EXPORTER.read_text()),
     ]

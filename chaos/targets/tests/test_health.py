@@ -3,7 +3,14 @@ from dataclasses import replace
 import pytest
 
 from chaos.events import PoolView
-from chaos.targets.health import Server, judge_controllers, judge_pools, judge_servers, judge_workloads
+from chaos.targets.health import (
+    Server,
+    judge_agents,
+    judge_controllers,
+    judge_pools,
+    judge_servers,
+    judge_workloads,
+)
 
 PRIMARY = Server("postgres-0", "primary", 3, streaming=2)
 STANDBYS = [Server(f"postgres-{i}", "standby", 3, streaming=1) for i in (1, 2)]
@@ -91,3 +98,8 @@ def test_controller_with_a_stale_lease_is_reported() -> None:
     assert judge_controllers({"kube-scheduler": 2.1, "kube-controller-manager": 12.4}) == [
         "kube-controller-manager has not renewed its Lease for 12 s."
     ]
+
+
+def test_a_limit_that_the_clients_fill_is_no_reason_to_wait() -> None:
+    output = '{"nodes": [{}], "why": ["full", "no primary"], "workload": ["full"]}'
+    assert judge_agents(output, "postgres-0", 1) == ["no primary."]

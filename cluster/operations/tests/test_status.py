@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.kubectl import Kubectl
-from cluster.operations.status import is_standby_site
+from cluster.operations.status import is_standby_site, workload_problems
 
 
 @pytest.mark.parametrize(
@@ -25,3 +25,17 @@ def test_one_pod_answers_for_the_settings(code, tried, tmp_path):
     script = f'case "$*" in get*) echo a b c ;; *) echo >> {tmp_path}/calls; exit {code} ;; esac'
     assert not is_standby_site(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x")
     assert (tmp_path / "calls").read_text().count("\n") == tried
+
+
+@pytest.mark.parametrize(
+    ("output", "expected"),
+    [
+        ('{"why": []}', []),
+        ('{"why": ["no primary"]}', None),
+        ('{"why": ["full"], "workload": ["full"]}', ["full"]),
+        ('{"why": ["full", "no primary"], "workload": ["full"]}', None),
+        ("no postgres pod is running", None),
+    ],
+)
+def test_a_deployment_does_not_wait_for_problems_that_clients_cause(output, expected):
+    assert workload_problems(output) == expected

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from ha.base.settings import Member, Pooled, Secrets, Settings
+from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import GROUPS
 from ha.commands.status import Report, collect, decisions, find_problems, render, status
 from ha.net.http import Answer, Route
@@ -232,16 +232,6 @@ def test_the_json_output_covers_all_instances_and_poolers(
     assert found["pools"] == [pool()]
     assert found["healthy"] is False
     assert "no instance is primary" in found["why"]
-
-
-@pytest.mark.parametrize(("code", "is_named"), [(200, False), (503, True)])
-def test_a_pgbouncer_that_does_not_answer_is_a_problem(
-    code: int, is_named: bool, capsys: pytest.CaptureFixture[str]
-) -> None:
-    with serving([Route("GET", "/pooled", lambda _: Answer(code, {}), "tok")]) as port:
-        status(replace(settings(port, "tok"), pooled=Pooled(6432, 100, 10)), as_json=True)
-    why = json.loads(capsys.readouterr().out)["why"]
-    assert any("PgBouncer does not answer" in message for message in why) is is_named
 
 
 def test_a_wrong_token_is_reported_as_http_401(port: int) -> None:

@@ -80,6 +80,8 @@ class Progress:
         self._advanced: dict[str, tuple[int, float]] = {}
         self._own = (first, now)
         self._excused_at = float("-inf")
+        self._timed, self._took_s = (first, now), 0.0
+        """The flush LSN and the time at which the measured wait began, and the duration of the previous one."""
 
     def polled(self, flushed: int, walsenders: Iterable[Walsender], now: float) -> None:
         """Note the primary's own flushed LSN, and those of the connected standbys."""
@@ -90,6 +92,18 @@ class Progress:
         self._connected = connected
         if flushed > self._own[0]:
             self._own = (flushed, now)
+        streaming = sorted((one.flushed for one in connected if one.state == "streaming"), reverse=True)
+        copies, needed = [flushed, *streaming], len(self._members) // 2
+        if needed < len(copies) and copies[needed] > self._timed[0]:
+            self._timed, self._took_s = (flushed, now), now - self._timed[1]
+
+    def commit_wait_s(self, now: float) -> float:
+        """Return how long new WAL takes until the primary and enough standbys have flushed it, as a commit does.
+
+        The resolution is one or two polls. Unlike `acknowledging`, this also covers a standby that is far behind, and
+        the disk of a single instance.
+        """
+        return max(self._took_s, now - self._timed[1])
 
     def disk_is_busy(self, now: float) -> None:
         """Note that the primary's flush waits while its disk completes other writes."""
@@ -153,6 +167,11 @@ class Prober:
     def advancing(self, within_s: float = ADVANCED_FOR_S) -> int:
         """Count the standbys with which replication makes progress; 0 while this instance is not primary."""
         return progress.advancing(time.monotonic(), within_s) if (progress := self._current) else 0
+
+    @property
+    def commit_wait_s(self) -> float:
+        """How long a commit waits; 0 while this instance is not primary."""
+        return progress.commit_wait_s(time.monotonic()) if (progress := self._current) else 0.0
 
     def probe(self) -> None:
         """Poll the replication positions once, and write a probe record if needed."""

@@ -18,6 +18,7 @@ __all__ = [
     "PINNED_PARAMETERS",
     "REFUSED_AFTER_AUTHENTICATION",
     "REFUSED_FOR_ROLE",
+    "SUPERUSER_PARAMETERS",
     "options",
 ]
 

@@ -139,3 +139,25 @@ def test_the_long_branch_failpoint_switches_wal_only_after_acknowledgements_stop
         primary.prober._run_ahead(confirming)
         grown.append(len(switched))
     assert grown == [0] * 6 + [1, 2, 2, 2]
+
+
+@pytest.mark.parametrize(
+    ("members", "own", "standbys", "wait_s"),
+    [
+        pytest.param(3, lambda t: t, [lambda t: t, lambda _: 0], 1, id="one standby suffices"),
+        pytest.param(5, lambda t: t, [lambda t: t, lambda _: 0], 30, id="two are needed"),
+        pytest.param(3, lambda t: t, [], 30, id="no standby"),
+        pytest.param(3, lambda t: t, [lambda t: t - 12], 13, id="a standby advances far behind"),
+        pytest.param(3, lambda t: t, [lambda t: t if t > 27 else 0], 1, id="a standby is back"),
+        pytest.param(1, lambda t: t, [], 1, id="a single instance"),
+        pytest.param(1, lambda t: min(t, 10), [], 20, id="a single instance with a stalled disk"),
+    ],
+)
+def test_how_long_a_commit_waits(members, own, standbys, wait_s):
+    """The functions return the flush LSN at each second."""
+    names = [f"postgres-{number}" for number in range(members)]
+    progress = Progress(names, 100, 0)
+    for now in range(1, 31):
+        senders = [Walsender(names[n], "streaming", 100 + at(now)) for n, at in enumerate(standbys, 1)]
+        progress.polled(100 + own(now), [*senders, Walsender("postgres-reader-0", "streaming", 10**6)], now)
+    assert progress.commit_wait_s(30) == wait_s
