@@ -58,7 +58,8 @@ def report(status: Status) -> Iterator[str]:
     )
     yield f"phase     {status['phase']}: {names} from {status['source'] or 'the source'}"
     if status["step"]:
-        yield f"step      {status['step']} ({status['elapsed_s']} s since the copy began)"
+        elapsed = "" if status["elapsed_s"] is None else f" ({status['elapsed_s']} s since the copy began)"
+        yield f"step      {status['step']}{elapsed}"
     if status["copy_s"] is not None:
         yield f"copied    {status['tables']} tables in {status['copy_s']:.1f} s"
     if status["lag_s"] is not None:

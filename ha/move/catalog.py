@@ -48,7 +48,7 @@ SELECT nspname, relname,
     pg_table_size(r.oid), relforcerowsecurity,
     NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped
         AND atttypid <> ALL ('{{{PLAIN_TYPES}}}'::regtype[]))
-FROM relations r WHERE relkind = 'r' ORDER BY 5 DESC, 1, 2
+FROM relations r WHERE relkind = 'r' ORDER BY 6 DESC, 1, 2
 """
 ACL = """ARRAY(SELECT item FROM unnest(coalesce({0}, acldefault({1}::"char", {2}))) item
     WHERE item::text !~ '^["]?kube_flask')"""

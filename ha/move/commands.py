@@ -116,7 +116,7 @@ def _switch(move: Context, *, disconnect: bool) -> str:
         cleanup.pop_all()
 
     def compare() -> None:
-        memory.differing_tables = switch.differing_tables()
+        memory.compared = switch.compare()
 
     memory.final_comparison = Job(scope, compare)
     late = [address for address, now in states_now.items() if now != "target"]

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from ha.move.catalog import Table
 from ha.move.scope import Session, quoted
 
-__all__ = ["SNAPSHOT", "Sums", "differing_buckets", "differs_while_written", "read_both"]
+__all__ = ["SNAPSHOT", "Sums", "differing_buckets", "differs_while_written", "read_both", "read_sums"]
 
 SNAPSHOT = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT 1"
 BUCKETS = 16384
@@ -38,14 +38,15 @@ def _query(table: Table) -> str:
     )
 
 
+def read_sums(session: Session, table: Table) -> Sums:
+    """Read a table's sums on one side."""
+    return {bucket: (count, total) for bucket, count, total in session.rows(_query(table))}
+
+
 def read_both(source: Session, target: Session, table: Table) -> tuple[Sums, Sums]:
     """Read a table's sums on both sides at once."""
-
-    def read(session: Session) -> Sums:
-        return {bucket: (count, total) for bucket, count, total in session.rows(_query(table))}
-
     with ThreadPoolExecutor(2, thread_name_prefix="move-compare") as threads:
-        there, here = threads.map(read, (source, target))
+        there, here = threads.map(read_sums, (source, target), (table, table))
     return there, here
 
 

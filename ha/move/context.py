@@ -14,6 +14,7 @@ from ha.base.settings import Settings, SettingsError
 from ha.databases.declared import Declared
 from ha.move import catalog
 from ha.move import state as states
+from ha.move.final_comparison import Comparison
 from ha.move.poolers import Poolers
 from ha.move.replica import Replica
 from ha.move.scope import Job, MoveError, Scope, Session
@@ -53,7 +54,8 @@ class Memory:
     lineage: str = ""
     replica: Replica | None = None
     final_comparison: Job | None = None
-    differing_tables: list[str] | None = None
+    compared: Comparison | None = None
+    """The result of `final_comparison`, once it has finished."""
     holds: bool = False
     blockers: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)

@@ -14,7 +14,7 @@ from ha.move.catalog import RELATIONS
 from ha.move.checks import DatabaseFacts, RoleFacts, ServerFacts
 from ha.move.scope import Scope, Session, brief
 from ha.move.source import Source
-from ha.move.source_fence import ADMINISTRATOR, open_writers, other_writers
+from ha.move.source_fence import ADMINISTRATOR, open_writers, other_logins, other_writers
 from ha.move.target import Target
 from ha.move.traps import TRAPS
 
@@ -184,6 +184,11 @@ def _database(there: Session, here: Session, roles: Collection[str], owner: str)
             *(
                 f"the switch cannot lock out {one}, so it must have ended by then"
                 for one in other_writers(there, there.column("SHOW application_name")[0], roles)
+            ),
+            *(
+                f"the role {one} is not declared, so after the switch it can log in only to the source, whose data"
+                " no longer changes. If it uses this database, declare it in `roles`"
+                for one in other_logins(there, roles)
             ),
             *(f"the extension {one}" for one in versions),
         ],

@@ -61,7 +61,7 @@ class Mover:
         The volumes may be those of an earlier attempt. So until the source has answered, only `move.switch` counts.
         """
         state, memory = self._move.state, self._move.memory
-        if not state or state.phase != "switched" or state.databases != self._move.config["databases"]:
+        if not state or not state.has_switched(self._move.config["databases"]):
             return {}
         if memory.is_source_closed is None:
             return {"switched": True} if memory.switches else {}
@@ -74,7 +74,7 @@ class Mover:
             "phase": state.phase if state else "checking",
             "databases": dict(state.databases if state else self._move.config["databases"]),
             "source": f"{state.address}:{self._move.config['port']}" if state and state.address else "",
-            "step": replica.step if replica and replica.is_busy else "",
+            "step": self._step(),
             "elapsed_s": round(time.monotonic() - replica.began) if replica else None,
             "copy_s": replica and replica.copy_s,
             "lag_s": replica and replica.lag_s,
@@ -83,7 +83,9 @@ class Mover:
             "ready": bool(state and state.phase == "following" and not self._move.why_not_ready()),
             "switch_declared": memory.switches,
             "blockers": [*memory.blockers, *filter(None, [memory.switch_error])],
-            "notes": list(dict.fromkeys([*memory.notes, *(replica.notes if replica else ())])),
+            "notes": list(
+                dict.fromkeys([*memory.notes, *(replica.notes if replica else ()), *self._left_out()])
+            ),
             "direct_clients": memory.direct_clients,
             "restarted_because": memory.restarted_because,
             "retry_in_s": max(0, round(memory.retry_at - time.monotonic())),
@@ -93,6 +95,24 @@ class Mover:
             "source_reopened": bool(state and state.phase == "switched" and memory.is_source_closed is False),
             "finished": bool(state and state.is_finished),
         }
+
+    def _step(self) -> str:
+        replica, comparison = self._move.memory.replica, self._move.memory.final_comparison
+        if comparison and comparison.is_running:
+            return "comparing the rows as of the switch"
+        return replica.step if replica and replica.is_busy else ""
+
+    def _left_out(self) -> list[str]:
+        """Return a note for each database that the settings have gained since this move began."""
+        state, wanted = self._move.state, self._move.config["databases"]
+        if state is None or state.phase not in ("copying", "following", "switching", "switched"):
+            return []
+        return [
+            f"the database {name} is not part of this move, which began before it was declared. If the source has"
+            " its data, finish this move, and then list only that database in move.databases"
+            for name in wanted
+            if name not in state.databases
+        ]
 
     def command(self, action: str, *, disconnect: bool = False) -> str:
         """Run `switch`, `stop`, `start` or `compare`, and return the message. Raises one of ERRORS."""

@@ -20,6 +20,7 @@ __all__ = [
     "direct_clients",
     "login_roles",
     "open_writers",
+    "other_logins",
     "other_writers",
     "reopen",
     "terminate",
@@ -48,22 +49,23 @@ CLIENTS = """
 SELECT DISTINCT usename, coalesce(host(client_addr), 'a local socket') FROM pg_stat_activity
 WHERE usename = ANY (%s) AND datname = ANY (%s) AND backend_type = 'client backend' AND application_name <> %s
 """
-WRITERS = f"""{RELATIONS.replace("%", "%%")}
+OTHER_SESSIONS = """
 SELECT DISTINCT format('%%s from %%s', usename, coalesce(host(client_addr), 'a local socket')) FROM pg_stat_activity
 WHERE datname = current_database() AND backend_type = 'client backend' AND usename <> ALL (%s)
-AND application_name <> %s AND EXISTS (
-    SELECT FROM relations WHERE relkind = 'r'
-    AND has_table_privilege(usesysid, oid, 'INSERT, UPDATE, DELETE, TRUNCATE'))
+AND application_name <> %s
 UNION ALL SELECT format('the prepared transaction %%L', gid) FROM pg_prepared_xacts WHERE database = current_database()
 """
+"""Any session counts, because privileges do not show who can write: a SECURITY DEFINER function needs none."""
 ADMINISTRATOR = """
 ({0}.rolsuper OR {0}.rolname = current_user OR {0}.rolname ~ '^(rds(_|admin|repladmin|topmgr)|cloudsql)')
 """
 """The condition for a superuser, the user in move.from, or a role of RDS or Cloud SQL. It takes pg_roles' alias."""
-OPEN_WRITERS = f"""{RELATIONS.replace("%", "%%")}
+OTHER_LOGINS = f"""
 SELECT quote_ident(rolname) FROM pg_roles r
 WHERE rolcanlogin AND rolname <> ALL (%s) AND rolname !~ '^kube_flask_move_' AND NOT {ADMINISTRATOR.format("r")}
-AND has_database_privilege(r.oid, current_database(), 'CONNECT') AND EXISTS (
+AND has_database_privilege(r.oid, current_database(), 'CONNECT')
+"""
+OPEN_WRITERS = f"""{RELATIONS.replace("%", "%%")} {OTHER_LOGINS} AND EXISTS (
     SELECT FROM (SELECT oid FROM pg_roles g WHERE pg_has_role(r.oid, g.oid, 'MEMBER') OFFSET 0) g, relations t
     WHERE relkind IN ('r', 'p', 'v') AND (has_any_column_privilege(g.oid, t.oid, 'INSERT, UPDATE')
         OR has_table_privilege(g.oid, t.oid, 'DELETE, TRUNCATE')))
@@ -136,7 +138,12 @@ def reopen(
 
 def other_writers(admin: Session, name: str, roles: Collection[str]) -> list[str]:
     """Return the sessions and prepared transactions that could write to this database although `roles` are closed."""
-    return admin.column(WRITERS, (list(roles), name))
+    return admin.column(OTHER_SESSIONS, (list(roles), name))
+
+
+def other_logins(admin: Session, roles: Collection[str]) -> list[str]:
+    """Return the login roles that may connect to this database, except `roles` and the administrators."""
+    return sorted(admin.column(OTHER_LOGINS, (list(roles),)))
 
 
 def open_writers(admin: Session, roles: Collection[str]) -> list[str]:

@@ -59,6 +59,14 @@ class State:
         """Whether the move was switched or stopped, and its objects are gone from both sides."""
         return self.phase in ("switched", "stopped") and not (self.is_loaded or self.is_published)
 
+    def has_switched(self, databases: Mapping[str, str]) -> bool:
+        """Return whether this move has switched one of these databases.
+
+        The settings then still mean this move. Their list grows with each newly declared database unless
+        `move.databases` is set, and the source's clients must go on being relayed here.
+        """
+        return self.phase == "switched" and bool(self.databases.items() & databases.items())
+
 
 def may_close_again(state: State, timeline: str, now: float) -> bool:
     """Return whether roles that can log in on the source after the switch got there by its failover.
@@ -80,7 +88,7 @@ def next_step(state: State | None, databases: Mapping[str, str], lineage: str, *
         return "claim"
     if is_restored(state, lineage):
         return "wait"
-    if state.is_finished and state.databases != databases:
+    if state.is_finished and state.databases != databases and not state.has_switched(databases):
         return "claim"
     if state.phase == "switched":
         return "finish"

@@ -206,10 +206,7 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
         if memory.final_comparison and memory.final_comparison.is_running:
             return []
         move.target.drop_roles(scope, state.name, state.databases)
-        result, is_equal = _verdict(memory), memory.differing_tables == []
-        log.log(logging.INFO if is_equal else logging.ERROR, "move: %s", result)
-        state = replace(state, result=result, is_equal=is_equal, has_differed=bool(memory.differing_tables))
-        state = move.save(replace(state, is_loaded=False))
+        state = move.save(replace(_with_verdict(state, memory), is_loaded=False))
         memory.final_comparison = None
     if state.lineage not in ("", memory.lineage):
         return []
@@ -238,12 +235,13 @@ def _keep_source_closed(scope: Scope, source: Source, state: State) -> list[str]
     return []
 
 
-def _verdict(memory: Memory) -> str:
-    if memory.differing_tables is None:
+def _with_verdict(state: State, memory: Memory) -> State:
+    """Log the outcome of the comparison at the switch, and return the state that records it."""
+    if (found := memory.compared) is None:
         why = memory.final_comparison.error if memory.final_comparison else "the primary has changed"
-        return f"the comparison at the switch did not finish: {why}"
-    if memory.differing_tables:
-        return (
-            f"these tables DIFFERED at the switch, so keep the source: {', '.join(memory.differing_tables)}"
-        )
-    return "schema, rows and sequences were equal at the switch"
+        result = f"the comparison at the switch did not finish: {why}"
+        state = replace(state, result=result, is_equal=False, has_differed=False)
+    else:
+        state = replace(state, result=str(found), is_equal=found.is_equal, has_differed=bool(found.differing))
+    log.log(logging.ERROR if found is None or found.differing else logging.INFO, "move: %s", state.result)
+    return state

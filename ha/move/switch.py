@@ -1,4 +1,4 @@
-"""The steps of the switch up to its commit point, and the exact comparison afterwards.
+"""The steps of the switch up to its commit point.
 
 The order keeps every acknowledged write: the pooler pods hold their clients, the source is closed, and a mark shows
 that all its commits have arrived. The mover then opens the target in one synchronous commit. Before that commit, any
@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Sequence
-from typing import NamedTuple
 
 from ha.move import catalog, source_fence
-from ha.move.compare import SNAPSHOT, differing_buckets, read_both
+from ha.move.compare import SNAPSHOT
+from ha.move.final_comparison import Comparison, Sessions, compare_snapshots
 from ha.move.initial_copy import copy_sequences
 from ha.move.marks import arrives, write_mark
 from ha.move.poolers import Poolers
-from ha.move.replica import MARK_S, Database, Replica
-from ha.move.scope import MoveError, Scope, Session
+from ha.move.replica import MARK_S, Replica
+from ha.move.scope import MoveError, Scope
 from ha.move.target import Target, force_row_security
 
 __all__ = ["Switch", "drain", "why_not_ready"]
@@ -52,15 +52,6 @@ def drain(poolers: Poolers, addresses: Collection[str], hold: Callable[[bool], N
             raise MoveError("a pooler pod did not pause; see `ha status`")
         time.sleep(SERVE_S)
     raise MoveError("a transaction through PgBouncer stays open; try again when it has finished")
-
-
-class Sessions(NamedTuple):
-    """The sessions for one database: the administrators' and the readers', on the source and on the target."""
-
-    database: Database
-    there: Session
-    here: Session
-    readers: tuple[Session, Session]
 
 
 class Switch:
@@ -141,11 +132,6 @@ class Switch:
             if change := database.schema_change(there, there.column("EXECUTE digest")[0]):
                 raise MoveError(change)
 
-    def differing_tables(self) -> list[str]:
+    def compare(self) -> Comparison:
         """Compare the snapshots that were taken while neither side accepted writes."""
-        return [
-            f"{database.ours}: {table}"
-            for database, _, _, readers in self._sessions
-            for table in database.tables
-            if differing_buckets(*read_both(*readers, table))
-        ]
+        return compare_snapshots(self._sessions)

@@ -431,7 +431,7 @@ def test_a_second_move_does_not_report_the_comparison_of_the_first(ready, monkey
     ready.tick()
     ready.mover.command("start")
     ready.until_ready()
-    monkeypatch.setattr(Switch, "differing_tables", fail)
+    monkeypatch.setattr(Switch, "compare", fail)
     status = ready.switch()
     assert (status["equal"], status["result"]) == (
         False,
