@@ -1,0 +1,214 @@
+"""What becomes of each command that the manual prints. In a command's text, … stands for any part.
+
+A command needs no entry if ha_forms.py has it, or if a test in this folder passes it to `user.type`.
+"""
+
+from dataclasses import dataclass
+
+from e2e.commands.judges import FOLDERS, RESTART
+from e2e.commands.user import Expected
+
+__all__ = ["ELSEWHERE", "LEFT_OUT", "NAMES", "ORDINARY", "Elsewhere"]
+
+ORDINARY = {
+    "kubectl get pods": Expected("postgres-0"),
+    "kubectl -n kube-flask get events": Expected(),
+    "kubectl -n kube-flask get service pgpool-rw pgpool-ro": Expected("pgpool-ro"),
+    "kubectl -n kube-flask get secret kube-flask-backup -o jsonpath=…": Expected(r"\S{20}", lines=1),
+    "kubectl -n kube-flask logs -l app.kubernetes.io/name=create-secret": Expected(),
+    "kubectl -n kube-flask rollout status statefulset/postgres --timeout=10m": Expected("complete"),
+    "kubectl -n kube-flask exec postgres-0 -- postgres --version": Expected("PostgreSQL"),
+    "kubectl -n kube-flask exec -it postgres-0 -- ha --help": Expected("switchover"),
+    "kubectl -n kube-flask exec postgres-0 -- ha status": Expected("healthy"),
+    "kubectl -n kube-flask exec postgres-0 -- ha backups": Expected("any time"),
+    "kubectl -n kube-flask exec postgres-0 -- ha reconnect shop": Expected("pooler pod"),
+    "kubectl -n kube-flask exec postgres-0 -- ha switchover": Expected(changes=RESTART),
+    "ha switchover postgres-0": Expected(changes=RESTART),
+    "kubectl -n kube-flask exec postgres-0 -- ha restore --done": Expected(changes=(FOLDERS,)),
+    "kubectl annotate pod POD kube-flask/replace-last-": Expected(),
+    "kubectl annotate pod POD kube-flask/away-": Expected(),
+    "kubectl delete pod POD": Expected(changes=RESTART),
+    "kubectl -n kube-flask delete pod postgres-0 --grace-period=0 --force": Expected(changes=RESTART),
+    "kubectl -n kube-flask delete pod -l app.kubernetes.io/name=postgres": Expected(changes=RESTART),
+    "kubectl -n kube-flask rollout restart statefulset/postgres": Expected(changes=RESTART),
+    "kubectl -n kube-flask rollout restart statefulset": Expected(changes=RESTART),
+    "kube-flask status": Expected("healthy"),
+    "kube-flask status --context NAME": Expected("healthy"),
+    "kube-flask sessions": Expected("postgres-0"),
+    "kube-flask rotate": Expected(changes=RESTART),
+    "kube-flask synth": Expected(),
+    "kubectl apply --server-side -f dist": Expected(),
+    "kubectl apply --server-side --force-conflicts -f dist": Expected(),
+    "kube-flask synth --format helm": Expected(),
+    "kube-flask synth --set monitoring.alerts=true --out - | yq …": Expected(),
+    # kind's StorageClass cannot expand volumes. e2e/test_grow.py simulates one that can.
+    "kube-flask grow 20Gi --context NAME": Expected("allowVolumeExpansion", exits=(1,)),
+}
+"""Commands that need no preparation. test_printed.py types each on a healthy installation; POD is the primary's."""
+
+
+@dataclass(frozen=True)
+class Elsewhere:
+    """Another test reads these sections' code blocks from a page, and runs them."""
+
+    test: str
+    page: str
+    sections: dict[str, str]
+    """Maps each heading to the code in the test's file that runs it."""
+
+
+ELSEWHERE = (
+    Elsewhere(
+        "e2e/test_manual.py",
+        "README.md",
+        {"1. Deploy to your own cluster": 'user.follow(README, "1. Deploy to your own cluster")'},
+    ),
+    Elsewhere(
+        "e2e/test_manual.py",
+        "docs/how-to/connect.md",
+        {
+            "A database of your own": "user.follow(CONNECT, OWN",
+            "Change the password": 'user.follow(CONNECT, "Change the password")',
+            "psql": "command_with(CONNECT, 'psql', 'psql')",
+        },
+    ),
+    Elsewhere("e2e/test_manual.py", "docs/how-to/install.md", {"Remove it": 'follow(INSTALL, "Remove it")'}),
+    Elsewhere("docs/tests/test_install_page.py", "docs/how-to/install.md", {"Only Python": "PAGE[PYTHON]"}),
+    Elsewhere("e2e/test_compose.py", "docs/how-to/install.md", {"docker compose": "typist.run(until_down)"}),
+    Elsewhere(
+        "e2e/support/single_node.py",
+        "docs/how-to/install.md",
+        {
+            "One node on kind": "run(commands[first])",
+            "One node of your own": "by_hand.run(commands[heading])",
+        },
+    ),
+    Elsewhere(
+        "e2e/test_deleted_objects.py",
+        "docs/how-to/operations.md",
+        {"Restore a deleted Secret": '["Restore a deleted Secret"][0]'},
+    ),
+    Elsewhere(
+        "e2e/test_disaster_recovery.py",
+        "docs/how-to/disaster-recovery.md",
+        {"Restore into a new cluster": "operator.type(SECRETS.text)\n    operator.type(APPLY)"},
+    ),
+    Elsewhere(
+        "e2e/test_node_loss.py",
+        "docs/how-to/node-failure.md",
+        {
+            heading: f'documented("{heading}")'
+            for heading in (
+                "Replace a node that never returns",
+                "If the volume was on that node",
+                "The backup repository",
+            )
+        },
+    ),
+    Elsewhere(
+        "e2e/test_replace_chart.py",
+        "docs/how-to/bitnami.md",
+        {
+            "1. Add kube-flask": "chart.follow(ADD)",
+            "2. Switch": "chart.follow(SWITCH)",
+            "3. Remove the old chart": "chart.follow(REMOVE)",
+        },
+    ),
+    Elsewhere(
+        "e2e/test_from_bitnami.py",
+        "docs/how-to/dump.md",
+        {
+            "2. Copy the passwords": "run_section(PASSWORDS)",
+            "3. Start a migration pod": "run_section(BETWEEN)",
+            "4. Rehearse": "run_section(REHEARSE)",
+            "5. Stop writes and copy": "run_section(MOVE)",
+            "6. Compare row counts, se…": "run_section(CHECK)",
+            "7. Start the application": "run_section(START, tidy_up)",
+            "Roll back": "run_section(BACK, written)",
+        },
+    ),
+    Elsewhere(
+        "e2e/test_move.py",
+        "docs/how-to/move.md",
+        {
+            "2. Declare the databases,…": "for heading in (DECLARE, PASSWORDS)",
+            "3. Copy the passwords": "for heading in (DECLARE, PASSWORDS)",
+            "4. Wait for the copy": "follow(WAIT)",
+            "5. Point the applications…": "follow(POINT)",
+            "6. Switch": "follow(SWITCH)",
+            "7. Clean up": "follow(CLEAN_UP)",
+        },
+    ),
+)
+
+LEFT_OUT = {
+    "It needs a Google Cloud project.": (
+        "gcloud …",
+        "kube-flask … --on gke…",
+        "kube-flask deploy --context gke_…",
+        "make gke …",
+    ),
+    "It needs a registry, a package index or the repository's public address.": (
+        "git clone …",
+        "pipx install git+…",
+        "pipx upgrade kube-flask",
+        "pip install .",
+        "npm install -g cdk8s-cli",
+        "docker login",
+        "kube-flask images --update",
+        "gh attestation verify …",
+    ),
+    "It creates or deletes the cluster on which the tests run.": (
+        "make up",
+        "kube-flask up",
+        "kube-flask down…",
+    ),
+    "It sets up the checkout or the shell, or removes the program under test.": (
+        "cd kube-flask",
+        "make install",
+        "source .venv/bin/activate",
+        "export KUBECONFIG=…",
+        "pipx uninstall kube-flask",
+    ),
+    "It runs the tests themselves.": ("make test", "make e2e-full …", "pytest e2e…"),
+    "It measures for hours, and rewrites results/.": (
+        "make prove…",
+        "make bench…",
+        "kube-flask chaos run … --repeats 20 --share 0.5",
+        "kube-flask chaos soak --share 0.5",
+    ),
+    "It needs minikube.": ("minikube ip",),
+    "It needs OpenShift's security context constraints.": ("kubectl -n pg create rolebinding nonroot …",),
+    "It needs Argo CD's API server, and the tests run only its controller.": ("argocd app terminate-op …",),
+    "It needs Bitnami's chart from its registry, in a release of Helm.": ("helm upgrade git . …",),
+}
+"""The commands that no test types as printed, by reason. Here, … may match several commands."""
+
+NAMES = {
+    "ha backups --forget",
+    "ha restore",
+    "helm rollback",
+    "helm template",
+    "helm test",
+    "helm upgrade",
+    "kube-flask chaos",
+    "kube-flask chaos …",
+    "kube-flask deploy",
+    "kube-flask grow",
+    "kube-flask restore",
+    "kube-flask rotate --role",
+    "kubectl apply",
+    "kubectl apply --force-conflicts",
+    "kubectl apply --server-side",
+    "kubectl apply --server-side -f",
+    "kubectl apply -f",
+    "kubectl drain",
+    "kubectl exec",
+    "kubectl scale",
+    "pg_upgrade --check",
+    "pg_upgrade --link",
+    "pg_upgrade --swap",
+    "pipx install --force",
+    "repmgr standby promote",
+}
+"""Inline code that only names a command: it lacks required arguments, or says what the agent runs."""
