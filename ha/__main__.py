@@ -10,6 +10,7 @@ from ha.arguments import parser
 from ha.base.logs import choose_log_level, log_to
 from ha.base.pod_guard import this_pod
 from ha.base.settings import Settings, SettingsError
+from ha.commands.interrupts import INTERRUPTED
 from ha.commands.where_to_run import admit
 
 __all__ = ["main"]
@@ -28,6 +29,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     except SettingsError as error:
         print(f"ha {args.command}: {error}", file=sys.stderr)
         return 2
+    except KeyboardInterrupt:
+        # A command that changes something handles Ctrl-C itself, but only after its modules have been imported.
+        print(f"ha {args.command}: interrupted", file=sys.stderr)
+        return INTERRUPTED
 
 
 def _run(args: argparse.Namespace, settings: Settings) -> int:

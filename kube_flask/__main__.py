@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import importlib
 import re
+import signal
 import sys
 from collections.abc import Sequence
 from importlib import metadata
@@ -76,6 +77,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
         _parse_chaos_arguments(rest, advice)
         print(f"kube-flask: {advice}", file=sys.stderr)
         return 2
+    try:
+        return _run(module, command, rest)
+    except KeyboardInterrupt:
+        # A command that changes something handles Ctrl-C itself, but only after its modules have been imported.
+        print(f"kube-flask {command}: interrupted", file=sys.stderr)
+        return 128 + signal.SIGINT
+
+
+def _run(module: str, command: str, rest: Sequence[str]) -> int:
     run = importlib.import_module(module).main
     if module == CLUSTER:
         return int(run([command, *rest], "kube-flask", reads_my_yaml=True))

@@ -38,6 +38,17 @@ def test_help_lists_every_command(arguments, capsys):
     assert set(COMMANDS) <= {line.split()[0] for line in capsys.readouterr().out.splitlines() if line.strip()}
 
 
+def test_ctrl_c_while_a_command_is_imported_gives_one_line(capsys, monkeypatch):
+    def interrupted(name):
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr("sys.path", list(sys.path))
+        patch.setattr("importlib.import_module", interrupted)
+        assert main(["restore", "--test"]) == 130
+    assert capsys.readouterr().err == "kube-flask restore: interrupted\n"
+
+
 def test_version(capsys):
     assert exit_code("--version") == 0
     assert capsys.readouterr().out.startswith("kube-flask ")
