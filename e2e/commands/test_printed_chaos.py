@@ -8,13 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from conftest import INITDB
 from e2e.commands.printed import find
 from e2e.commands.terminal import Terminal
 from e2e.commands.user import Expected
 from e2e.support.documented import TIMEOUT_S, CommandRunner
 from e2e.support.platform import wait_healthy
-from ha.tests.local_postgres import free_port
+from ha.tests.local_postgres import BINARIES, free_port
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
 
@@ -52,7 +51,7 @@ def test_a_restart_of_any_postgresql(user, new_database):
         new_database(data)
         if as_owner:
             shutil.chown(folder, "postgres")
-        pg_ctl = [*as_owner, str(INITDB[-1].with_name("pg_ctl")), f"--pgdata={data}", f"--log={folder}/log"]
+        pg_ctl = [*as_owner, str(BINARIES[-1].with_name("pg_ctl")), f"--pgdata={data}", f"--log={folder}/log"]
         subprocess.run(
             [*pg_ctl, f"--options=-p {port} -k {folder} -h 127.0.0.1", "start"], cwd="/", check=True
         )
