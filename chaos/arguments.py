@@ -252,7 +252,7 @@ def _add_bench(parser: argparse.ArgumentParser) -> None:
         default=plan.RUNS,
         metavar="N",
         help=f"valid runs of each fault on each platform (default: {plan.RUNS}); "
-        f"the stages overhead and size use at most {plan.FEW_RUNS}",
+        f"the stages overhead, cpu and size use at most {plan.FEW_RUNS}",
     )
     add(
         "--patroni-runs",

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import math
 import statistics
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cache, cached_property
-from itertools import accumulate, groupby, pairwise
+from itertools import accumulate, groupby, pairwise, product
 
 from chaos.bench import plan as bench
 from chaos.campaign import SOAK
@@ -202,20 +202,21 @@ class Plan:
         yield Item("soak", "further rounds", [], [Step(60.0)] * minutes, command, START_S + ROUND_S)
 
     def _bench(self) -> Iterator[Item]:
-        both, runs = (bench.OURS, bench.PATRONI), bench.HEADLINE_RUNS
+        both = bench.OURS, bench.PATRONI
         for stage, cases in bench.HEADLINE.items():
-            yield self._stage(stage, {(case, who): runs for case in cases for who in both})
-        idle = {(bench.IDLE, who): 1 for who in both}
-        loads = {(load, route): bench.FEW_RUNS for load in bench.LOADS for route in bench.ROUTES}
-        yield self._stage(bench.OVERHEAD, idle | loads)
+            yield self._stage(stage, product(cases, both))
+        yield self._stage(bench.OVERHEAD, (*product([bench.IDLE], both), *product(bench.LOADS, bench.ROUTES)))
+        yield self._stage(bench.CPU, product(bench.CPU_CASES, [bench.OURS]))
 
-    def _stage(self, stage: str, needed: Mapping[tuple[str, str], int]) -> Item:
-        """Return a benchmark stage, given the runs that each case and subject needs. Step N completes run N of all."""
+    def _stage(self, stage: str, measurements: Iterable[tuple[str, str]]) -> Item:
+        """Return a benchmark stage, given its pairs of case and subject. Step N completes run N of all."""
         ordered = sorted(self.recorded.bench, key=lambda one: one.at)
         took = _medians(
             ((one.stage, one.case, one.subject), last.at, one.at) for last, one in pairwise(ordered)
         )
-        evidence = {key: self.own.measurement(stage, *key, runs) for key, runs in needed.items()}
+        evidence = {
+            key: self.own.measurement(stage, *key, bench.runs_needed(stage, key[0])) for key in measurements
+        }
         valid = [
             one
             for one in ordered

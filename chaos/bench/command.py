@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 from collections.abc import Sequence
 
-from chaos.bench import downtime, overhead, patroni, records, recovery, report
-from chaos.bench.plan import DOWNTIME, FAULTS, FEW_RUNS, OURS, OVERHEAD, RECOVERY, SIZE, command_line
+from chaos.bench import cpu, downtime, overhead, patroni, records, recovery, report
+from chaos.bench.plan import CPU, DOWNTIME, FAULTS, FEW_RUNS, OURS, OVERHEAD, RECOVERY, SIZE, command_line
 from chaos.bench.platforms import KubeFlask, Platform
 from chaos.bench.records import Setup
 from chaos.bench.session import RECORDS, Outcome, Session, wait_healthy
@@ -56,17 +56,19 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
     progress.note("\n".join(ours.heal()))
     wait_healthy([ours], progress)
     [base] = ours.control.kube.images("statefulset", "postgres")[:1]
-    image = patroni.build_image(cluster, base, progress)
+    has_peer = {DOWNTIME, OVERHEAD} & set(args.stages) or (RECOVERY in args.stages and args.patroni_runs)
+    image = None if set(args.stages) == {CPU} else patroni.build_image(cluster, base, progress)
     code = deployed_code(cluster, progress.note)
     origin = Origin.of_checkout(cluster.root)
-    setup = Setup(facts.version, facts.profile, base, image.version, code=code, **origin.to_json())
+    peer_version = image.version if image else ""
+    setup = Setup(facts.version, facts.profile, base, peer_version, code=code, **origin.to_json())
     folder, published = cluster.root / "build" / "bench", cluster.root / report.PUBLISHED
     # Published runs of this code count, also those of another machine.
     records.add(folder / RECORDS, [one for one in records.read(published) if code and one.setup.code == code])
     session = Session(folder, setup, command_line(args), progress, published if args.publish else None)
     kubectl, few = Kubectl(cluster.namespaced_kubectl), min(args.runs, FEW_RUNS)
     cases = list(dict.fromkeys(args.faults))
-    if {DOWNTIME, OVERHEAD} & set(args.stages) or (RECOVERY in args.stages and args.patroni_runs):
+    if image and has_peer:
         with patroni.installed(cluster, ours, image, _sizing(ours, kubectl), progress) as peer:
             if RECOVERY in args.stages:
                 measure_faults(session, RECOVERY, min(args.runs, args.patroni_runs), cases, [ours, peer])
@@ -79,6 +81,8 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
                 overhead.measure_throughput(session, few, ours, peer, image.name)
     if RECOVERY in args.stages:
         measure_faults(session, RECOVERY, args.runs, cases, [ours])
+    if CPU in args.stages:
+        cpu.measure(session, few, ours, cluster)
     if SIZE in args.stages:
         for gigabytes in sorted(set(args.gigabytes)):
             Sized(session, ours, kubectl, gigabytes).measure(few)

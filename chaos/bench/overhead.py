@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 import socket
+import statistics
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -46,16 +47,39 @@ class Usage:
     memory_mb: float
 
 
-def usage(platform: Platform) -> dict[tuple[str, str, int], Usage]:
+@dataclass(frozen=True)
+class Spent:
+    """The CPU time that containers used between two readings, and the time between those."""
+
+    cpu_s: float
+    elapsed_s: float
+
+
+def usage(platform: Platform, parts: Mapping[str, str] = PARTS) -> dict[tuple[str, str, int], Usage]:
     """Return the usage of every container, by part, pod and PID of its init process. Raises TargetError."""
     found, control = {}, platform.control
     for pod in control.kube.pods():
-        if pod.component in PARTS and pod.phase == "Running":
+        if pod.component in parts and pod.phase == "Running":
             for init in init_processes(processes_of(control, pod.node, pod.name)):
                 nanoseconds, kilobytes = map(float, control.sh(pod.node, USAGE, str(init.pid)))
-                key = PARTS[pod.component], pod.name, init.pid
+                key = parts[pod.component], pod.name, init.pid
                 found[key] = Usage(time.monotonic(), nanoseconds / 1e9, kilobytes / 1024)
     return found
+
+
+def spent(
+    before: Mapping[tuple[str, str, int], Usage],
+    after: Mapping[tuple[str, str, int], Usage],
+    pods: Container[str] | None = None,
+) -> Spent:
+    """Return what these pods, or else all, used between two readings. Raises TargetError."""
+    if not after or before.keys() != after.keys():
+        raise TargetError("A container started or exited during the measurement; run the benchmark again.")
+    keys = [key for key in after if pods is None or key[1] in pods]
+    return Spent(
+        sum(after[key].cpu_s - before[key].cpu_s for key in keys),
+        statistics.mean(after[key].at - before[key].at for key in keys),
+    )
 
 
 def idle_outcome(
@@ -94,9 +118,16 @@ def pgbench(image: str, platform: Platform, to: Endpoint, load: str, *, stock: b
     output = pgbench_load.output_of(
         image, pgbench_load.environment([to], platform.login), words, PGBENCH_S + 60
     )
-    if not (tps := re.search(r"(?m)^tps = ([\d.]+)", output)):
-        raise TargetError(f"pgbench printed no result: {' '.join(output.split())[-300:]}")
-    return Outcome({"tps": round(float(tps[1]), 1)}, f"{float(tps[1]):.0f} transactions per second")
+    tps = tps_in(output)
+    return Outcome({"tps": tps}, f"{tps:.0f} transactions per second")
+
+
+def tps_in(output: str) -> float:
+    """Return pgbench's transactions per second. Raises TargetError if it printed none, or a transaction failed."""
+    tps = re.search(r"(?m)^tps = ([\d.]+)", output)
+    if not tps or re.search(r"(?m)^number of failed transactions: [1-9]", output):
+        raise TargetError(f"pgbench printed no valid result: {' '.join(output.split())[-300:]}")
+    return round(float(tps[1]), 1)
 
 
 def measure_throughput(session: Session, runs: int, ours: KubeFlask, patroni: Platform, image: str) -> None:

@@ -42,10 +42,10 @@ OUTAGE, RETURN_SLOWEST, RETURN_FAILED = "outage.", "return.slowest", "return.fai
 """The figures that split a run of the stage `recovery` at the heal. Its figures `recovery.*` span the whole run."""
 APPLICATION_RATE = 4.0
 """New connections, and HTTP requests, per second."""
-RECOVERY, DOWNTIME, OVERHEAD, SIZE = STAGES = ("recovery", "downtime", "overhead", "size")
-DEFAULT_STAGES = (RECOVERY, DOWNTIME, OVERHEAD)
+RECOVERY, DOWNTIME, OVERHEAD, CPU, SIZE = STAGES = ("recovery", "downtime", "overhead", "cpu", "size")
+DEFAULT_STAGES = (RECOVERY, DOWNTIME, OVERHEAD, CPU)
 """The stage `size` needs tens of gigabytes of disk, so it runs only on request."""
-UNJUDGED = (OVERHEAD,)
+UNJUDGED = (OVERHEAD, CPU)
 """The stages that only report figures: they inject no fault, and no checker reads them."""
 HEADLINE: Mapping[str, tuple[str, ...]] = {
     RECOVERY: ("node-cut", "standby-node-cut"),
@@ -58,7 +58,7 @@ SIZE_FAULTS = ("pod-lost", "node-drained")
 GIGABYTES, TABLES = (1, 10), 20_000
 RUNS = 20
 FEW_RUNS = 5
-"""The most runs of each measurement in the stages `overhead` and `size`."""
+"""The most runs of each measurement in the stages `overhead`, `cpu` and `size`."""
 RATE = 10.0
 """Writes per second. Downtime is measured between two writes, so it cannot be below 1 / RATE."""
 IDLE = "idle"
@@ -67,6 +67,13 @@ LOADS: Mapping[str, tuple[str, ...]] = {
     "TPC-B": ("--builtin=tpcb-like",),
 }
 """The pgbench loads, each with its options."""
+DATABASE_COUNT = 100
+RECONNECT, REQUEST, DATABASES = (
+    "read-only, a connection each",
+    "HTTP request",
+    f"idle with {DATABASE_COUNT} databases",
+)
+CPU_CASES = (*LOADS, RECONNECT, REQUEST, DATABASES)
 DIRECT, PGPOOL, POOLED, STOCK, PATRONI_DIRECT = ROUTES = (
     "direct",
     "port 5432",
@@ -81,7 +88,7 @@ def runs_needed(stage: str, case: str) -> int:
     """Return how many valid runs each subject needs for a complete series."""
     if case in HEADLINE.get(stage, ()):
         return HEADLINE_RUNS
-    return FEW_RUNS if stage == OVERHEAD and case != IDLE else 1
+    return FEW_RUNS if stage in UNJUDGED and case not in (IDLE, DATABASES) else 1
 
 
 def alternating(runs: int, cases: Sequence[str], rivals: Sequence[T]) -> Iterator[tuple[int, str, T]]:

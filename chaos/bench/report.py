@@ -28,6 +28,8 @@ def page(shown: Sequence[Record]) -> str:
                 tables.downtime,
                 tables.idle,
                 tables.throughput,
+                tables.pgpool_cpu,
+                tables.other_cpu,
                 tables.size,
             )
         ),

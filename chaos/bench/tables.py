@@ -11,6 +11,8 @@ from itertools import product
 
 from chaos.bench.plan import (
     CASES,
+    CPU,
+    DATABASES,
     DIRECT,
     DOWNTIME,
     FAULTS,
@@ -24,7 +26,9 @@ from chaos.bench.plan import (
     PATRONI_DIRECT,
     PGPOOL,
     POOLED,
+    RECONNECT,
     RECOVERY,
+    REQUEST,
     RETURN_FAILED,
     RETURN_SLOWEST,
     ROUTES,
@@ -215,6 +219,44 @@ def throughput(records: Sequence[Record]) -> str:
     return table(("transactions per second", *ROUTES, *ratio_heads, "runs"), rows)
 
 
+def _cpu_medians(records: Sequence[Record], case: str, *figures: str) -> tuple[list[float], str]:
+    """Return the medians of figures of the stage `cpu`, or none if the case has not run, and its number of runs."""
+    runs = [values(records, CPU, case, OURS, figure) for figure in figures]
+    return [statistics.median(found) for found in runs if all(runs)], str(len(runs[0]))
+
+
+def pgpool_cpu(records: Sequence[Record]) -> str:
+    """Return the table of pgpool's throughput and CPU time without TLS."""
+    rows = []
+    for load in (*LOADS, RECONNECT):
+        medians, runs = _cpu_medians(records, load, "tps.direct", "tps.pgpool", "cpu_share")
+        if medians:
+            rows.append((load, *(f"{tps:,.0f}" for tps in medians[:2]), f"{medians[2]:.2f}", runs))
+    heads = (
+        "transactions per second, without TLS",
+        DIRECT,
+        PGPOOL,
+        "pgpool's CPU / client's and server's",
+        "runs",
+    )
+    return table(heads, rows)
+
+
+def other_cpu(records: Sequence[Record]) -> str:
+    """Return the table of the CPU cost of a request and of idle databases."""
+    rows = []
+    request, runs = _cpu_medians(records, REQUEST, "cpu_ms.todo", "cpu_ms.plain")
+    if request:
+        ratio = request[0] / request[1]
+        rows.append((REQUEST, f"{request[0]:.2f} ms, {ratio:.2f} times a minimal application's", runs))
+    cores, runs = _cpu_medians(records, DATABASES, "cores.instances", "cores.poolers")
+    if cores:
+        rows.append(
+            (DATABASES, f"{cores[0]:.3f} cores for the instances, {cores[1]:.3f} for the poolers", runs)
+        )
+    return table(("CPU", "median", "runs"), rows)
+
+
 def size(records: Sequence[Record]) -> str:
     """Return the table of the measurements with much data."""
     rows = []
@@ -288,9 +330,10 @@ def conditions(records: Sequence[Record]) -> str:
     # A command that resumed a series repeats the whole series, so the earlier commands are left out.
     commands = {*{(one.setup, one.stage, one.case): one.command for one in records}.values()}
     how = f"`{commands.pop()}`" if len(commands) == 1 else "the commands in `results/bench.jsonl`"
+    peers = each_once(one.patroni for one in setups if one.patroni)
     text = (
         f"{OURS} {each_once(one.release for one in setups)} (profile {each_once(f'`{one.profile}`' for one in setups)})"
-        f" and {PATRONI} {each_once(one.patroni for one in setups)} on kind."
+        f"{f' and {PATRONI} {peers}' if peers else ''} on kind."
         f" Measured with {how}."
     )
     return f"{text} Stages: {origins(records)}.{failures(records)}"

@@ -8,13 +8,12 @@ from e2e.support.kubectl import Kubectl
 __all__ = [
     "DECLARED_READ_PORT",
     "JDBC_READ_PORT",
-    "PLAIN_TODO_PORT",
     "READY_POOLERS_PORT",
     "expose",
     "expose_read_service",
 ]
 
-DECLARED_READ_PORT, JDBC_READ_PORT, PLAIN_TODO_PORT, READY_POOLERS_PORT = 30433, 30434, 30435, 30439
+DECLARED_READ_PORT, JDBC_READ_PORT, READY_POOLERS_PORT = 30433, 30434, 30439
 """These are in chaos.targets.kind_entry.TEST_PORTS, and the chaos suite does not use them."""
 
 

@@ -1,6 +1,6 @@
 """A minimal Flask and SQLAlchemy todo API, as a baseline: no retries, idempotency keys or reads from standbys.
 
-It runs in the application's image with the same environment: `python3 -m gunicorn plain_todo:app`.
+It runs in the application's image with the same environment, and nothing here imports it.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ app = Flask(__name__)
 
 @app.post("/api/todos")
 def create() -> ResponseReturnValue:
+    """Insert a todo."""
     with Session(engine, expire_on_commit=False) as session:
         todo = Todo(title=request.get_json()["title"], text="", done=False)
         session.add(todo)
@@ -31,10 +32,12 @@ def create() -> ResponseReturnValue:
 
 @app.get("/api/todos/<int:todo_id>")
 def show(todo_id: int) -> ResponseReturnValue:
+    """Return a todo."""
     with Session(engine) as session:
         return jsonify((session.get(Todo, todo_id) or abort(404)).to_json())
 
 
 @app.get("/healthz")
 def healthz() -> ResponseReturnValue:
+    """Answer the pod's probes."""
     return "ok\n"
