@@ -36,6 +36,7 @@ LIFETIME_S = 24 * 3600
 """The limit for the whole restore. Kubernetes deletes the scratch pod after it, even if this process was killed."""
 START_S, SHORT_S, POLL_S, REPORT_S = 600.0, 120.0, 2.0, 15.0
 MB = 1 << 20
+INTERRUPTED = 130
 
 
 def scratch_job(cron_job: Mapping[str, Any], name: str) -> dict[str, Any]:
@@ -54,7 +55,7 @@ def scratch_job(cron_job: Mapping[str, Any], name: str) -> dict[str, Any]:
 
 def next_steps(request: Mapping[str, str], result: Mapping[str, Any], exec_command: list[str]) -> list[str]:
     """Return the lines that tell the user where the copy is, what it lacks and what to do with it."""
-    new, old = ('"' + request[key].replace('"', '""') + '"' for key in ("new_name", "database"))
+    new, old = _quoted(request["new_name"]), _quoted(request["database"])
     if tables := result["tables"]:
         where, database = f"The table is now {tables[0]} in the database {old}", request["database"]
         moves = " ".join(f"ALTER TABLE {table} SET SCHEMA {result['origin']};" for table in tables)
@@ -71,11 +72,38 @@ def next_steps(request: Mapping[str, str], result: Mapping[str, Any], exec_comma
         *([equal] if result.get("differences") == [] else []),
         *(f"Differs from the backup: {what}" for what in result.get("differences", ())),
         *(f"Not restored: {what}" for what in result["left_out"]),
-        f"Next: {shlex.join([*exec_command, 'env', f'PGDATABASE={database}', 'psql', '--host=/run/postgresql'])}",
+        f"Next: {_psql(exec_command, database)}",
         f"  if the original is gone, put the copy in its place: {back}",
         f"  or delete the copy when you have what you need:     {drop}",
         *([f"Caution: {result['caution']}"] if result.get("caution") else []),
     ]
+
+
+def finished_copy(request: Mapping[str, str], psql: str, *, is_certain: bool) -> list[str]:
+    """Return the lines about a copy whose load had finished, or may have, when the command lost its result."""
+    new = _quoted(request["new_name"])
+    what, drop = f"the database {new}", f"DROP DATABASE {new};"
+    if request["table"]:
+        what, drop = (
+            f"the schema {new} in the database {_quoted(request['database'])}",
+            f"DROP SCHEMA {new} CASCADE;",
+        )
+    state = (
+        f"The load had finished, so {what} stays" if is_certain else f"If the load had finished, {what} stays"
+    )
+    return [
+        f"{state}, with its rows. The result of its comparison with the backup is lost.",
+        f"Next: {psql}",
+        f"  use the copy, or delete it before you run the command again: {drop}",
+    ]
+
+
+def _quoted(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def _psql(exec_command: list[str], database: str) -> str:
+    return shlex.join([*exec_command, "env", f"PGDATABASE={database}", "psql", "--host=/run/postgresql"])
 
 
 class PartialRestore:
@@ -90,19 +118,28 @@ class PartialRestore:
         self._shell = Shell(log)
         self._pods = Pods(installation, self._shell)
         self._programs: list[PodProgram] = []
-        self._has_job = self._is_loading = False
+        self._has_job = self._is_loading = self._may_have_copy = False
         self._began = time.monotonic()
         self._progress: Callable[[], str] = str
 
     def run(self) -> int:
-        """Restore and clean up. Return the exit code. Raises StepFailed and KeyboardInterrupt, after cleaning up."""
+        """Restore and clean up. Return the exit code.
+
+        Raises StepFailed, and KeyboardInterrupt if no copy is left, after cleaning up.
+        """
         self._say(f"Restoring in {self._installation} (log {self._shell.log})")
         try:
-            with interrupted_by_signals():
-                lines = self._restore()
-        finally:
-            with signals_ignored():
-                is_clean = self._clean_up()
+            try:
+                with interrupted_by_signals():
+                    lines = self._restore()
+                self._is_loading = False
+            finally:
+                with signals_ignored():
+                    is_clean = self._clean_up()
+        except KeyboardInterrupt:
+            if self._may_have_copy:
+                return INTERRUPTED
+            raise
         self._say("\n".join([f"finished in {duration(time.monotonic() - self._began)}", *lines]))
         return 0 if is_clean else 1
 
@@ -119,8 +156,10 @@ class PartialRestore:
         with self._step(f"4/4 load the copy into {self._request['new_name']}"):
             primary = self._primary()
             result = self._load(primary, manifest, export)
-        kubectl = self._installation.kubectl(self._shell, log_output=False)
-        return next_steps(self._request, result, kubectl.command("exec", "-it", primary, "--"))
+        return next_steps(self._request, result, self._exec(primary))
+
+    def _exec(self, pod: str) -> list[str]:
+        return self._installation.kubectl(self._shell, log_output=False).command("exec", "-it", pod, "--")
 
     def _load(self, primary: str, manifest: bytes, export: PodProgram) -> Any:
         self._is_loading = True
@@ -138,7 +177,6 @@ class PartialRestore:
                 # If the archive was cut short, the export's error is the cause.
                 export.result()
             raise
-        self._is_loading = False
         return result
 
     def _start(
@@ -206,16 +244,26 @@ class PartialRestore:
         return not problems
 
     def _discard(self) -> str:
-        """Drop a half-loaded copy, if need be after a failover. Return why that failed, or ""."""
-        why = ""
+        """Drop a half-loaded copy, if need be after a failover, and say what is left. Return why that failed, or ""."""
+        why, self._may_have_copy = "", True
+        self._say("ending the load")
         for _ in attempts(SHORT_S, POLL_S):
             try:
-                self._start(self._primary(), "discard", timeout_s=SHORT_S).result()
+                primary = self._primary()
+                answer = self._start(primary, "discard", timeout_s=SHORT_S).result()
             except StepFailed as failure:
                 why = str(failure)
             else:
+                self._report_copy(primary, answer)
                 return ""
         return why
+
+    def _report_copy(self, primary: str, answer: str) -> None:
+        # Pods of an earlier release do not say whether the copy exists.
+        self._may_have_copy = not answer or json.loads(answer)["exists"]
+        psql = _psql(self._exec(primary), self._request["database"] if self._request["table"] else "postgres")
+        lines = finished_copy(self._request, psql, is_certain=bool(answer))
+        self._say("\n".join(lines) if self._may_have_copy else "Nothing of the copy is left.")
 
     @contextmanager
     def _step(self, title: str) -> Iterator[None]:

@@ -24,6 +24,7 @@ from ha.backup.catch_up import catch_up
 from ha.backup.partial import load
 from ha.backup.partial.export import export
 from ha.backup.partial.request import Manifest, Refused, Request
+from ha.backup.partial.running_load import end_load
 from ha.backup.partial.sessions import Sessions
 from ha.backup.pgbackrest import failed
 from ha.backup.recovered_server import Connect
@@ -100,8 +101,10 @@ def _load(settings: Settings, request: Request) -> None:
 
 
 def _discard(settings: Settings, request: Request) -> None:
-    """On the primary, drop what an unfinished load has left."""
-    load.discard(_local(settings, request), request)
+    """On the primary, end the load and drop what it has left. Print whether it had finished, so that the copy stays."""
+    sessions = _local(settings, request)
+    end_load(request.run, lambda: load.discard(sessions, request))
+    print(json.dumps({"exists": load.copy_exists(sessions, request)}))
 
 
 def _local(settings: Settings, request: Request) -> Sessions:

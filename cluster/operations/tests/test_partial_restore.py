@@ -21,6 +21,7 @@ case "$*" in
 *"get cronjob a-restore-test"*)
   echo '{"spec": {"jobTemplate": {"spec": {"template": {"metadata": {"labels": {}}, "spec": {"containers": [{}]}}}}}}';;
 *"_restore $FAILS "*) [ -z "$SIGNAL" ] || { kill -"$SIGNAL" $PPID; exec sleep 9; }; echo "no luck" >&2; exit 1;;
+*"_restore discard "*) none='{"exists": false}'; echo "${DISCARDED-$none}";;
 *"_restore primary "*) echo a-postgres-1;;
 *"_restore plan "*) for last; do :; done; echo "{\"request\": $last, \"target\": \"noon\"}";;
 *"_restore export "*) echo manifest; head -c 300000 /dev/zero;;
@@ -83,6 +84,22 @@ def test_a_failure_or_an_interrupt_cleans_up(restore, tmp_path, monkeypatch, ste
         restore.run()
     calls = (tmp_path / "calls").read_text()
     assert ("delete job" in calls, "_restore discard" in calls) == (deletes, discards)
+
+
+@pytest.mark.parametrize(
+    ("answer", "says"),
+    [
+        ('{"exists": true}', "The load had finished, so the schema"),
+        ("", "If the load had finished, the schema"),
+    ],
+    ids=["finished", "an older pod"],
+)
+def test_a_late_interrupt_names_the_copy_that_stays(restore, monkeypatch, answer, says):
+    for name, value in {"FAILS": "load", "SIGNAL": "TERM", "DISCARDED": answer}.items():
+        monkeypatch.setenv(name, value)
+    assert restore.run() == 130
+    assert says in restore._console.file.getvalue()
+    assert 'DROP SCHEMA "b" CASCADE;' in restore._console.file.getvalue()
 
 
 @pytest.mark.parametrize("number", [SIGINT, SIGTERM])

@@ -27,12 +27,13 @@ from ha.loader.materialized_views import fill_views
 from ha.loader.ownership import apply_ownership, from_json, ownership_differences
 from ha.loader.session import Session, quoted
 
-__all__ = ["check_names", "check_space", "discard", "load"]
+__all__ = ["check_names", "check_space", "copy_exists", "discard", "load"]
 
 MB = 1 << 20
 USABLE = 0.7
 """The share of the free space that the copy may take. The rest is for its WAL and for the live data."""
 IS_DATABASE = "SELECT FROM pg_database WHERE datname = %s"
+IS_SCHEMA = "SELECT FROM pg_namespace WHERE nspname = %s"
 PUBLICATIONS = "SELECT pubname FROM pg_publication WHERE puballtables AND pubinsert ORDER BY 1"
 UNFINISHED = """
 SELECT format('DROP DATABASE %%I WITH (FORCE)', datname) FROM pg_database, pg_roles r
@@ -57,7 +58,7 @@ def check_names(sessions: Sessions, request: Request) -> None:
                 "DATABASE.SCHEMA.TABLE, and a dropped database is restored with --database"
             )
     with sessions.admin(request.database) as admin:
-        if admin.rows("SELECT FROM pg_namespace WHERE nspname = %s", (request.new_name,)):
+        if admin.rows(IS_SCHEMA, (request.new_name,)):
             raise Refused(f"the schema {request.new_name!r} exists already; choose another name with --as")
         if not request.allow_publication and (found := admin.column(PUBLICATIONS)):
             raise Refused(
@@ -126,6 +127,18 @@ def discard(sessions: Sessions, request: Request) -> None:
                 with sessions.admin(request.database) as inside:
                     loader.release(inside)
             loader.drop(home)
+
+
+def copy_exists(sessions: Sessions, request: Request) -> bool:
+    """Return whether the new database or schema exists. After `discard`, that means that the load has finished."""
+    with sessions.admin() as home:
+        has_database = bool(
+            home.rows(IS_DATABASE, (request.database if request.table else request.new_name,))
+        )
+    if not (has_database and request.table):
+        return has_database
+    with sessions.admin(request.database) as inside:
+        return bool(inside.rows(IS_SCHEMA, (request.new_name,)))
 
 
 def _run_pg_restore(sessions: Sessions, database: str, manifest: Manifest, archive: IO[bytes]) -> None:
