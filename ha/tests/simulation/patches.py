@@ -70,6 +70,7 @@ REPLACEMENTS: dict[str, Any] = {
     "has_record_after": lambda _, lsn: here().disk.wal.end > lsn,
     "installed": lambda: (17, 18),
     "major_of": lambda _: here().disk.version.major,
+    "title_of": lambda _: "",
     "wanted_major": lambda _: 18,
     "disk_space_of": lambda _: None,
     "Origin": Inert(),
