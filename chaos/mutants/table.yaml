@@ -115,6 +115,13 @@ removal-off:
   experiment: pool-node-cut
   red: recovery
 
+status-blind:
+  safety: the status's check that a new client can log in and commit
+  how: "failpoint status-blind: `ha status` judges only roles, replication and routing"
+  change: {agents/postgres: {failpoints: {status-blind: true}}}
+  experiment: logins-blocked
+  red: false-healthy
+
 key-off:
   safety: the demo application's idempotency keys
   how: TODO_KEYS_KEPT_H=0

@@ -25,8 +25,6 @@ from chaos.targets.target import Load, TargetError
 
 POLL_S = 0.5
 """Interval between polls of the clients' counts."""
-FAILING_S = NOTICED_S + 1
-"""Counted from the last success. The checker counts from the next attempt, which starts up to a second later."""
 PAUSE_S = 3.0
 """The time between an answer and the next request."""
 TIMEOUT_S = 15.0
@@ -43,8 +41,9 @@ class StatusObserver:
     def __init__(self, members: Sequence[str], container: Callable[[str], Place], load: Load) -> None:
         self._members, self._container, self._load = members, container, load
         self._places: dict[str, Place] = {}
-        self._successes: dict[str, tuple[int, float]] = {}
-        """By workload: its number of successes, and when that number was first seen."""
+        self._counts: dict[str, int] = {}
+        self._next_attempts: dict[str, float] = {}
+        """By workload: when the attempt after its last success was due. The checker counts an outage from then."""
 
     def observe(self, history: History, stop: threading.Event) -> None:
         """Poll the clients until `stop` is set, and record the status while some of them fail."""
@@ -53,7 +52,7 @@ class StatusObserver:
             self._locate(member)
         turns, due = cycle(self._members), 0.0
         while not stop.wait(POLL_S):
-            if self._longest_wait(self._load.counts()) < FAILING_S or time.monotonic() < due:
+            if self._longest_outage(self._load.counts()) < NOTICED_S or time.monotonic() < due:
                 continue
             for _ in self._members:
                 status = self._request(next(turns))
@@ -62,14 +61,14 @@ class StatusObserver:
                     break
             due = time.monotonic() + PAUSE_S
 
-    def _longest_wait(self, counts: Mapping[str, int]) -> float:
-        """Note the workloads' counts, and return the longest time for which one has not risen."""
+    def _longest_outage(self, counts: Mapping[str, int]) -> float:
+        """Note the workloads' counts, and return the longest time for which one has failed."""
         now = time.monotonic()
-        for workload in filter(is_sql_client, self._load.rates):
+        for workload, rate in self._load.rates.items():
             count = counts.get(workload, 0)
-            if workload not in self._successes or self._successes[workload][0] != count:
-                self._successes[workload] = count, now
-        return max((now - since for _, since in self._successes.values()), default=0.0)
+            if is_sql_client(workload) and self._counts.get(workload) != count:
+                self._counts[workload], self._next_attempts[workload] = count, now + 1 / rate
+        return now - min(self._next_attempts.values(), default=now)
 
     def _locate(self, member: str) -> None:
         """Look up an instance's container. While the API server is down, the last known one is kept."""

@@ -305,7 +305,7 @@ def test_a_status_that_stays_healthy_while_commits_are_refused_fails_the_run(
         "status_observer",
         lambda _, members, load: StatusObserver(members, lambda _: lambda _: always_healthy, load),
     )
-    for name, seconds in {"FAILING_S": 0.5, "PAUSE_S": 0.1, "POLL_S": 0.1}.items():
+    for name, seconds in {"NOTICED_S": 0.5, "PAUSE_S": 0.1, "POLL_S": 0.1}.items():
         monkeypatch.setattr(f"chaos.observers.status.{name}", seconds)
     for name in ("NOTICED_S", "LAG_S"):
         monkeypatch.setattr(f"chaos.checkers.status.{name}", 0.5)

@@ -8,6 +8,7 @@ from dataclasses import asdict, replace
 import pytest
 
 from chaos.faults.kinds import KINDS
+from chaos.faults.logins import LOGIN_FAULTS
 from chaos.faults.name_servers import DNS_FAULTS
 from chaos.mutants.table import (
     MARK,
@@ -37,7 +38,7 @@ GAPS = {
 def test_mutants_experiment_has_supported_faults_and_its_checkers_bound(mutant: Mutant) -> None:
     experiment = experiment_of(mutant)
     assert experiment.faults
-    assert {step.kind for step in experiment.faults} <= {*KINDS, *GROWTH, *DNS_FAULTS}
+    assert {step.kind for step in experiment.faults} <= {*KINDS, *GROWTH, *DNS_FAULTS, *LOGIN_FAULTS}
     assert mutant.red not in GAPS or GAPS[mutant.red] in experiment.bounds
 
 

@@ -15,20 +15,21 @@ from chaos.observers.status import StatusObserver
 from chaos.observers.watch import Watch
 from chaos.targets.target import wait_until
 
+RATE = 20.0
 HEALTHY = """echo '{"healthy": true, "why": []}'"""
 UNHEALTHY = """echo '{"healthy": false, "why": ["no instance is primary"]}'; exit 1"""
 
 
 @pytest.fixture(autouse=True)
 def _hurried(monkeypatch):
-    for name, seconds in {"POLL_S": 0.005, "FAILING_S": 0.05, "PAUSE_S": 0.01}.items():
+    for name, seconds in {"POLL_S": 0.005, "NOTICED_S": 0.05, "PAUSE_S": 0.01}.items():
         monkeypatch.setattr(status, name, seconds)
 
 
 class Clients:
     """The counts of all workloads rise with every poll, except those of `failing`."""
 
-    rates = dict.fromkeys(("pgpool", "direct-patient", "todos", "probe@a"), 1.0)
+    rates = dict.fromkeys(("pgpool", "direct-patient", "todos", "probe@a"), RATE)
 
     def __init__(self, *failing):
         self.failing, self.polls = failing, 0
@@ -78,7 +79,7 @@ def has(number):
 
 def test_nothing_is_requested_while_sql_clients_succeed(pods, observed):
     clients = Clients("todos", "probe@a")
-    history = observed(pods(a=HEALTHY), clients, lambda _: clients.polls > 30)
+    history = observed(pods(a=HEALTHY), clients, lambda _: clients.polls > 40)
     assert history.has_status_observer
     assert history.statuses == []
 
@@ -95,7 +96,7 @@ def test_each_pod_is_asked_in_turn_once_a_workload_has_failed_for_long(pods, obs
         "",
     )
     assert third.pod == "a"
-    assert first.at >= began + status.FAILING_S
+    assert first.at >= began + status.NOTICED_S + 1 / RATE
     assert second.at >= first.at + first.took + status.PAUSE_S
 
 
