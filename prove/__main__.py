@@ -82,8 +82,10 @@ def long_tests(root: Path) -> list[str]:
     command = [sys.executable, "-m", "pytest", *FOLDERS, *LONG, "--collect-only", "-q"]
     done = subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=COLLECT_S, check=False)
     if done.returncode:
+        # The list of the collected tests ends at the first empty line.
+        errors = done.stdout.split("\n\n", 1)[-1]
         raise SettingsError(
-            f"{done.stdout}{done.stderr}pytest cannot collect the long tests; fix the error above."
+            f"{errors}{done.stderr}pytest cannot collect the long tests; fix the error above."
         )
     return [line for line in done.stdout.splitlines() if "::" in line]
 

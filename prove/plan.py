@@ -23,7 +23,7 @@ LEFT_OUT = ("quiet-hour",)
 """It only prolongs `quiet`, and e2e/test_tls.py also writes for an hour without a fault."""
 START_S, PATRONI_S, ROUND_S = 15.0, 90.0, 90.0
 """Seconds for starting a command, for installing and removing Patroni, and by which a soak's last round overruns."""
-TEST_S, MUTANT_S, RESTORING_MUTANT_S, RUN_S = 90.0, 150.0, 600.0, 60.0
+UNIT_TEST_S, TEST_S, MUTANT_S, RESTORING_MUTANT_S, RUN_S = 10.0, 90.0, 150.0, 600.0, 60.0
 """Guesses for what has no recorded duration."""
 FIXTURES_S = 5.0
 """Added to a test's duration if that was recorded without its fixtures."""
@@ -147,7 +147,8 @@ class Plan:
         for name, tests in groupby(ordered, key=module):
             evidence = [self.own.test(test) for test in tests]
             # Too high a guess splits a module into slices, each of which sets up its fixtures again.
-            guess = statistics.median([took[one.name] for one in evidence if one.name in took] or [TEST_S])
+            usual = UNIT_TEST_S if "/tests/" in name else TEST_S
+            guess = statistics.median([took[one.name] for one in evidence if one.name in took] or [usual])
             steps = [s for one in evidence for s in self._steps(one, took.get(one.name), guess, one.name)]
             yield Item("tests", name, evidence, steps, command)
 
