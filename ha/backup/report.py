@@ -56,10 +56,14 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
     status, messages = backup_status(nodes), installation_warnings(nodes)
     if status is None:
         return messages
+    absent = [node["name"] for node in nodes if "error" in node]
+    # `ha restore` refuses to run while a voting instance is down.
+    when = f" (when {' and '.join(absent)} can be reached again)" if absent else ""
     if (left := status.get("not_continued")) and not messages:
         messages.append(
             f"backups go to the new lineage {status['lineage']}, because this data does not continue "
             f"{left['lineage']}: {left['why']}. `ha restore --at latest --lineage {left['lineage']}` returns to that"
+            + when
         )
     if status["error"]:
         messages.append(f"backups: {status['error']}")
@@ -67,7 +71,7 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
     if skipped := status.get("left_behind"):
         messages.append(
             f"this cluster lacks the data in the backups of {', '.join(skipped)}: "
-            f"if that is a mistake, run `ha restore --at latest --lineage {skipped[-1]}`"
+            f"if that is a mistake, run `ha restore --at latest --lineage {skipped[-1]}`{when}"
         )
     if status["broken"]:
         messages.append(

@@ -24,13 +24,14 @@ from ha.postgres.wal.wal_end import end_of_wal
 from ha.quorum.record import Record
 from ha.quorum.vote_record import Voter
 
-__all__ = ["HOLD_S", "InPlaceRestore"]
+__all__ = ["HELD", "HOLD_S", "InPlaceRestore"]
 
 log = logging.getLogger("ha.restore")
 HOLD_S = 90.0
 """How long PostgreSQL stays down waiting for the next step. Other instances may take 45 s to stop."""
 BATCH_S, PUSH_S = 5.0, 45.0
 """For how long one request begins uploads, and the timeout of one. The other instances' holds outlast both."""
+HELD = f"`ha restore` has stopped it; unless that command goes on, it starts again within {HOLD_S:.0f} s"
 NOT_STOPPED = "PostgreSQL was not stopped for this restore, or the stop has expired"
 
 

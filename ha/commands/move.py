@@ -10,6 +10,7 @@ from typing import Any
 
 from ha.base.names import named
 from ha.base.settings import Settings
+from ha.commands.interrupts import INTERRUPTED, interruptible, say
 from ha.commands.status import collect, primary_among
 from ha.databases.declared import CONFIG_MAP, DeclaredSource
 from ha.net.http import RequestError, Response, call
@@ -29,6 +30,20 @@ def move(settings: Settings, action: str | None, *, wait: bool, disconnect: bool
     if settings.move is None:
         return _fail("this pod's settings have no `move`; see docs/how-to/move.md, or wait for the rollout")
     settings.secrets.require("read_token", *(["peer_token"] if action else []))
+    with interruptible():
+        try:
+            return _run(settings, action, wait=wait, disconnect=disconnect, as_json=as_json)
+        except KeyboardInterrupt:
+            what = (
+                f"the move goes on, with `{action}` if the primary has received it"
+                if action
+                else "the move goes on"
+            )
+            _fail(f"stopped waiting; {what}: see `ha move`")
+            return INTERRUPTED
+
+
+def _run(settings: Settings, action: str | None, *, wait: bool, disconnect: bool, as_json: bool) -> int:
     if action:
         answer = _request(settings, "POST", COMMAND_S, {"action": action, "disconnect": disconnect})
         if isinstance(answer, str) or not answer.ok:
@@ -162,5 +177,5 @@ def _printable(text: str) -> str:
 
 
 def _fail(message: str) -> int:
-    print(f"ha move: {_printable(message)}", file=sys.stderr)
+    say(f"ha move: {_printable(message)}", is_error=True)
     return 1

@@ -30,6 +30,7 @@ from ha.commands.restore_steps import affected_instances, carry_out, refused, se
 from ha.commands.restore_undo import Undo, why_not_archivable
 from ha.commands.status import primary_among
 from ha.postgres.version import why_unsupported
+from ha.site.report import phase
 
 __all__ = ["RestoreRefused", "done", "find_backups", "restore", "too_small"]
 
@@ -65,11 +66,7 @@ def _confirm_target(
 
     Raises RestoreRefused, CommandFailed, OSError, and ValueError if the target is malformed or ambiguous.
     """
-    wanted, tool, nodes = parse_point(at), reader(settings), affected_instances(settings)
-    if absent := [str(node["name"]) for node in nodes if "error" in node]:
-        raise RestoreRefused(
-            f"{', '.join(absent)} cannot be reached and would keep the old data. {without_instances(settings, absent)}"
-        )
+    wanted, tool, nodes = parse_point(at), reader(settings), _instances_to_restore(settings)
     status, primary = backup_status(nodes), primary_among(nodes)
     present = str(status["lineage"]) if status else ""
     own = present or recorded(nodes)
@@ -95,6 +92,24 @@ def _confirm_target(
     if undo and own and primary:
         undo = _archive_backlog(tool, undo, archive_all)
     return {"lineage": name, "at": str(wanted)}, undo
+
+
+def _instances_to_restore(settings: Settings) -> list[dict[str, Any]]:
+    """Return the instances' statuses. Raises RestoreRefused if one of them would not stop."""
+    nodes = affected_instances(settings)
+    if (status := backup_status(nodes)) and not status["lineage"]:
+        # A new primary, as after an upgrade, may be about to begin another lineage than the recorded one.
+        say("waiting for the new primary to archive")
+        catch_up(settings, primary_among(nodes), say=say)
+        nodes = affected_instances(settings)
+    if absent := [str(node["name"]) for node in nodes if "error" in node]:
+        how = without_instances(settings, absent)
+        raise RestoreRefused(f"{', '.join(absent)} cannot be reached and would keep the old data. {how}")
+    if phase(nodes) == "standby":
+        raise RestoreRefused("this site is not the active one")
+    if upgrading := [node["name"] for node in nodes if node.get("upgrading")]:
+        raise RestoreRefused(f"{upgrading[0]} is upgrading; see `ha status`")
+    return nodes
 
 
 def _undo(tool: PgBackRest, lineage: str, *, is_restored: bool) -> Undo:

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from ha.backup.report import backup_status
 from ha.base.settings import Settings
 from ha.commands.confirm import why_not_confirmed
 from ha.commands.interrupts import interruptible, interrupts_noted, say
@@ -39,7 +40,8 @@ def upgrade(
     settings.secrets.require("read_token", "peer_token")
     with interruptible():
         try:
-            if (primary := primary_among([dict(node) for node in collect(settings).nodes])) is None:
+            nodes = [dict(node) for node in collect(settings).nodes]
+            if (primary := primary_among(nodes)) is None:
                 return _failed("no instance is primary; see `ha status`")
             plan = _check(settings, primary, waivers)
             say("\n".join([*_findings(plan), _description(plan)]))
@@ -57,7 +59,8 @@ def upgrade(
             return _failed(f"{error}\nNothing was changed.")
         except KeyboardInterrupt:
             return _failed("nothing was changed")
-        return _carry_out(settings, primary, plan, waivers)
+        has_backup = (backup_status(nodes) or {}).get("last") is not None
+        return _carry_out(settings, primary, plan, waivers, has_backup=has_backup)
 
 
 def _check(settings: Settings, primary: str, waivers: Mapping[str, bool]) -> Mapping[str, Any]:
@@ -91,7 +94,14 @@ def _description(plan: Mapping[str, Any]) -> str:
     )
 
 
-def _carry_out(settings: Settings, primary: str, plan: Mapping[str, Any], waivers: Mapping[str, bool]) -> int:
+def _carry_out(
+    settings: Settings,
+    primary: str,
+    plan: Mapping[str, Any],
+    waivers: Mapping[str, bool],
+    *,
+    has_backup: bool,
+) -> int:
     try:
         result = _follow(settings, primary, {**waivers, "is_confirmed": True})
     except Failed as error:
@@ -105,6 +115,7 @@ def _carry_out(settings: Settings, primary: str, plan: Mapping[str, Any], waiver
         say(
             "A full backup follows, in a new lineage. Once it is complete, a restore takes that one by default."
         )
+    if lineage and has_backup:
         say(f"The way back to {plan['from']}: ha restore --at latest --lineage {lineage}")
     for note in result["notes"]:
         say(f"To do: {note}")

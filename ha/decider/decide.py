@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
+from ha.backup.restore_in_place import HELD
 from ha.base import timeouts
 from ha.corruption import repair_decision as repair
 from ha.decider import conditions as when
@@ -175,7 +176,7 @@ def stay_down(now: Snapshot) -> Action | None:
     """Stay down after repeated exits, during `ha restore`, or if this instance must not join the cluster."""
     if now.at < now.exits.start_at:
         return Wait()
-    why = "the cluster is being restored" if now.is_held_for_restore else when.why_not_join(now)
+    why = HELD if now.is_held_for_restore else when.why_not_join(now)
     return Wait(why) if why else None
 
 

@@ -107,7 +107,7 @@ def _start_empty(quorum: Quorum, memory: Memory, peers: Mapping[str, NodeStatus 
         return Wait("this volume is empty and a peer has data; waiting for a primary to clone from")
     led = isinstance(memory, Record) and memory.highest > 0
     return (
-        Wait("this instance has lost data that it once had: run `ha unlock` on another instance")
+        Wait("this instance has lost data that it once had, and no other instance has any")
         if led
         else Bootstrap()
     )

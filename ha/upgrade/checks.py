@@ -94,7 +94,8 @@ def backup_problems(backups: Mapping[str, Any] | None) -> list[str]:
         why = "there is no complete backup yet"
     else:
         return []
-    return [f"{why}, so the upgrade could not be undone: see `ha backups`, or add --no-way-back"]
+    remedy = "enable them" if backups is None else "see `ha status`"
+    return [f"{why}, so the upgrade could not be undone: {remedy}, or add --no-way-back"]
 
 
 def database_problems(server: Server) -> list[str]:

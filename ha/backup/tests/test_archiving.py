@@ -510,3 +510,18 @@ def test_a_restarted_agent_keeps_all_wal_until_it_knows_where_the_archive_ends(p
     primary.answers = {"postgres-2": leader}
     primary.archiving.run_once()
     assert primary.kept == "wal_keep_size = '256MB'"
+
+
+def test_the_last_position_outlasts_the_primary_until_it_follows_another(primary: Primary) -> None:
+    primary.lead()
+    primary.archiving.run_once()
+    assert primary.archiving.last_position is None, "no standby has acknowledged the epoch"
+    opened(primary)
+    position, record = primary.archiving.position, primary.voter.record
+    primary.voter.leads = None
+    for _ in range(2):
+        primary.archiving.run_once()
+        assert primary.archiving.last_position == position is not None
+    for later in (replace(record, promise=Epoch(5), floor=Epoch(5)), replace(record, lineage="")):
+        primary.voter.persist(later)
+        assert primary.archiving.last_position is None

@@ -98,3 +98,14 @@ def test_a_restore_test_that_has_never_passed_is_reported_despite_a_short_retent
 @pytest.mark.parametrize("lineage", ["19700401-000000-3f9c", ""])
 def test_a_new_cluster_has_time_for_its_first_restore_test(lineage: str) -> None:
     assert warnings(nodes(proven=None, lineage=lineage), DAILY, NOW) == []
+
+
+def test_advice_to_restore_names_the_instances_that_must_be_back_first(settings) -> None:
+    backup = dict.fromkeys(("error", "broken", "last", "proven")) | {
+        "backlog": 0,
+        "damaged": [],
+        "left_behind": ["a"],
+    }
+    nodes = [{"name": "postgres-0", "backup": backup}, {"name": "postgres-1", "error": "down"}]
+    assert warnings(nodes[:1], settings.backup, 0)[0].endswith("--lineage a`")
+    assert warnings(nodes, settings.backup, 0)[0].endswith("(when postgres-1 can be reached again)")

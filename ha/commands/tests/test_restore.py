@@ -527,3 +527,16 @@ def test_done_fails_while_an_unreachable_instance_may_keep_its_data(restored, cl
     restored.nodes[2] = {"name": "postgres-2", **SILENT}
     assert (done(cluster), restored.steps) == (1, ["done"] * 2)
     assert "postgres-2 cannot be reached" in capsys.readouterr().err
+
+
+def test_a_new_primary_chooses_its_lineage_first(agents, cluster, capsys, monkeypatch):
+    agents.lead()
+    agents.nodes[1]["backup"] = backup = {"lineage": ""}
+    monkeypatch.setattr(tested, "catch_up", lambda *_, **__: backup.update(lineage="20261224-000000-0018"))
+    assert restore(cluster, "latest", LINEAGE, prompt=lambda _: "no") == 1
+    assert "this restore cannot be undone" in capsys.readouterr().out
+
+
+def test_no_standby_is_stopped_during_a_major_upgrade(agents, cluster):
+    agents.nodes[1]["upgrading"] = True
+    assert (confirmed(cluster), agents.steps) == (1, [])

@@ -2,9 +2,10 @@
 
 import pytest
 
+from ha.backup.restore_in_place import BATCH_S, HOLD_S, PUSH_S
 from ha.base import timeouts as t
 from ha.base.poll_interval import CALM_PERIOD_S
-from ha.commands import restore, upgrade
+from ha.commands import restore_steps, upgrade
 from ha.failover import peers
 from ha.postgres.monitoring.progress import CALM_POLL_S
 from ha.postgres.server import FAST_STOP_S
@@ -41,7 +42,16 @@ ASCENDING = {
     "a request outlasts an election, and is answered in time": (WAIT_FOR_S, t.PEER_REQUEST_S, t.TAKE_OVER_S),
     "ha upgrade gets its answer": (t.PEER_REQUEST_S, upgrade.TIMEOUT_S),
     "a switchover has time for a second attempt": (t.TAKE_OVER_S, t.TRY_FOR_S),
-    "a command outlasts a fast shutdown, and is answered in time": (FAST_STOP_S, t.COMMAND_S, restore.STOP_S),
+    "a command outlasts a fast shutdown, and is answered in time": (
+        FAST_STOP_S,
+        t.COMMAND_S,
+        restore_steps.STEP_S,
+    ),
+    "a batch of uploads ends while the other instances are held": (
+        BATCH_S + PUSH_S,
+        restore_steps.STEP_S,
+        HOLD_S,
+    ),
     "the main loop gets several ticks before a deposed primary is killed": (2 * t.TICK_S, t.DEPOSED_S),
     "an isolated primary stops before the safe profile replaces it": (
         t.FRESH_S + t.FENCE_AFTER_S,
