@@ -88,7 +88,7 @@ mutants: up ## disable three safety mechanisms in turn and check that the chaos 
 	@$(PY) -m chaos mutants --ci
 bench: up ## measure write downtime and overhead beside Patroni (hours; resumes) [ARGS='--runs 1' is a short trial]
 	@$(PY) -m chaos bench $(ARGS)
-prove: $(PROGRAM) .make/node ## produce all evidence for this code in results/ (hours; resumes; may delete the cluster's data) [ARGS='--minutes 60', ARGS=--list]
+prove: $(PROGRAM) .make/node ## run the long tests and measurements that results/ lacks for this release (hours; resumes; may delete the cluster's data) [ARGS='--minutes 60', ARGS=--list]
 	@exec $(PY) -m prove $(ARGS)
 single: $(PROGRAM) .make/node ## run the end-to-end tests on a temporary single-node kind cluster
 	@$(PY) -m pytest e2e --preset single-node -m "full or not full"
