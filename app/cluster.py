@@ -247,7 +247,7 @@ def _summary(
     if not any(pool.target == primary for pool in pools):
         return False, f"{primary} is primary. The poolers are switching to it."
     settled = all(primary in (one.name, one.target) for one in (*members, *pools))
-    state = "The cluster is healthy." if settled else "Writes succeed. Not every pod has rejoined yet."
+    state = "All pods have joined." if settled else "Writes succeed. Not every pod has rejoined yet."
     return True, f"{primary} is primary. {state}"
 
 

@@ -62,7 +62,7 @@ def failover(epoch: int, **more: Any) -> dict[str, Any]:
     return {"epoch": epoch, "leader": "postgres-1", "at": 1.8e9 + epoch, "seconds": TOOK} | more
 
 
-HEALTHY = "postgres-0 is primary. The cluster is healthy."
+HEALTHY = "postgres-0 is primary. All pods have joined."
 WELL = {
     "postgres-0": leader("postgres-0", "postgres-1", "postgres-2"),
     "postgres-1": member("postgres-1", source="postgres-0"),
