@@ -34,13 +34,13 @@ PATTERNS = (
         re.compile(pattern, re.IGNORECASE)
         for pattern in (
             # A statement that failed may be quoted wrongly, so everything after the start of the literal goes.
-            rf"""\bpassword(?:\s*(?:[en]|u&)?(?=['$])|\s+(?=\\?"))(?P<secret>{REST_OF_ENTRY})""",
+            rf"""\bpassword(?:\s*(?:[en]|u&)?(?=['$])|\s+(?=\\?")|\s*=\s*(?=''|\\'))(?P<secret>{REST_OF_ENTRY})""",
             rf"""\b(?:create|alter)\s+(?:role|user|group)\s(?:[^'$\n]|\n\t){{0,500}}?"""
             rf"""(?:\bpassword\b\s*|(?=['$]))(?P<secret>{REST_OF_ENTRY})""",
             rf'\bat or near (?P<secret>"{REST_OF_ENTRY})',
             rf"""(?:{LABEL}|\bsig)\\?["']?[ \t]*[=:][ \t]*{VALUE}""",
             rf"--[\w-]{{0,40}}{LABEL}[ \t]+{VALUE}",
-            r"(?P<secret>SCRAM-SHA-256\$\d+:[\w+/=$:]+|\bmd5[0-9a-f]{32}\b|\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*)",
+            r"(?P<secret>SCRAM-SHA-256\$\d+:[\w+/=$:]+|\bmd5[0-9a-f]{32}\b|(?<![\w-])eyJ[\w-]{8,}\.[\w-]+\.[\w-]*)",
             r"""(?:\bauthorization\\?["']?[ \t]*[:=][ \t]*|\bbearer +)(?P<secret>[^\n]+)""",
             r"(?P<secret>-----BEGIN [A-Z ]*PRIVATE KEY-----[\s\S]{0,16000}?(?:-----END [A-Z ]*-----|\Z))",
         )

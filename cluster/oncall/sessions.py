@@ -181,7 +181,7 @@ def _instance_json(name: str, activity: Activity | str) -> dict[str, Any]:
 
 def _session_json(session: Session) -> dict[str, Any]:
     fields = asdict(session)
-    origin = fields.pop("origin")
+    origin: dict[str, Any] = fields.pop("origin")
     return fields | origin | {"is_platform": session.is_platform}
 
 
