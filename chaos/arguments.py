@@ -241,7 +241,7 @@ def _add_mutants(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("names", nargs="*", metavar="NAME", help=f"default: all of {', '.join(MUTANTS)}")
     add("--list", action="store_true", help="list the mutants without running them")
-    add("--ci", action="store_true", help="run only the few that CI has time for, and do not update results/")
+    add("--ci", action="store_true", help="run only the three of `make mutants`, and do not update results/")
 
 
 def _add_bench(parser: argparse.ArgumentParser) -> None:
