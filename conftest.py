@@ -21,6 +21,7 @@ FEATURES_OF_FOLDERS = {
     "chaos": ("chaos",),
     "cluster": ("deploy",),
     "cluster/importer": ("move",),
+    "cluster/oncall": ("commands",),
     "cluster/operations": ("commands",),
     "cluster/sites": ("site",),
     "docs": ("commands",),

@@ -21,6 +21,8 @@ ENVIRONMENT = {
     # In a terminal psql takes its client encoding from the locale, which the image does not set.
     "LC_CTYPE": "C.UTF-8",
 }
+IN_TERMINAL = {"PGOPTIONS": "-c idle_in_transaction_session_timeout=10min -c idle_session_timeout=1h"}
+"""If the laptop disconnects, a psql with a terminal stays in the pod. It must not keep its locks and its slot."""
 
 
 def main(arguments: Sequence[str], program: str) -> int:
@@ -61,7 +63,8 @@ def psql_command(
     """Return the kubectl command that runs psql in the instance's pod."""
     default = "postgres" if instance.has_database_postgres else instance.login.database
     login = replace(instance.login, database=database or default)
-    return login.pod.command(*login.psql(*arguments, **ENVIRONMENT), terminal=terminal)
+    variables = ENVIRONMENT | (IN_TERMINAL if terminal else {})
+    return login.pod.command(*login.psql(*arguments, **variables), terminal=terminal)
 
 
 def warnings(instance: Instance, instances: Sequence[Instance]) -> list[str]:

@@ -156,7 +156,10 @@ def test_the_installed_wheel_generates_the_committed_manifests(
     commands = (
         ["synth"],
         ["settings"],
-        *([name, "--help"] for name in ("up", "down", "status", "images", "import")),
+        *(
+            [name, "--help"]
+            for name in ("up", "down", "status", "images", "import", "psql", "sessions", "report")
+        ),
     )
     starts = [
         subprocess.Popen(

@@ -26,6 +26,13 @@ def test_input_arguments_and_the_exit_code_pass_through(server):
     assert warnings(instance, [instance]) == []
 
 
+@pytest.mark.parametrize(("terminal", "expected"), [(True, "10min\n1h\n"), (False, "0\n0\n")])
+def test_only_an_interactive_session_times_out(server, terminal, expected):
+    show = "-At", "-cSHOW idle_in_transaction_session_timeout", "-cSHOW idle_session_timeout"
+    command = psql_command(probe(pod_for(server)), None, show, terminal=terminal)
+    assert subprocess.check_output(command, text=True) == expected
+
+
 def test_a_database_name_is_no_connection_string(server):
     server.query('CREATE DATABASE "host=elsewhere" STRATEGY file_copy')
     found = psql(probe(pod_for(server)), "-Atc", "SELECT current_database()", database="host=elsewhere")
