@@ -13,7 +13,7 @@ from ha.base.atomic_file import put
 from ha.base.settings import Settings
 from ha.postgres.limits.disk_space import MB, disk_space_of
 from ha.postgres.server import Server
-from ha.postgres.wal.wal_names import SEGMENT_BYTES
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, segment_named
 
 __all__ = ["SlotWalLimit", "allowed"]
 
@@ -58,7 +58,10 @@ class SlotWalLimit:
     def _write_limit(self) -> bool:
         """Write the limit if it has changed, and return whether it was written."""
         volume = self._settings.volume
-        held = sum(1 for _ in os.scandir(volume / "pgdata" / "pg_wal")) * SEGMENT_BYTES
+        # pg_wal also has a small history file for every failover that there ever was.
+        held = (
+            sum(1 for name in os.listdir(volume / "pgdata" / "pg_wal") if segment_named(name)) * SEGMENT_BYTES
+        )
         limit = allowed(disk_space_of(volume).free + held, self._allowed)
         if limit == self._allowed:
             return False

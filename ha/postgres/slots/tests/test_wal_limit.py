@@ -52,6 +52,8 @@ def test_retained_wal_counts_as_available_space(settings: Settings, monkeypatch:
     free[0] -= 3 * GB
     slots.run_once()
     assert not reloads
+    for timeline in range(500):
+        (segments / f"{timeline:08X}.history").touch()
     free[0] -= 4 * GB
     slots.run_once()
     assert config.read_text() == "max_slot_wal_keep_size = '2048MB'\n"
