@@ -21,6 +21,7 @@ import socket
 import ssl
 import sys
 import tempfile
+import time
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -51,6 +52,8 @@ IDLE_S = 120
 KEEPALIVE_S = 5.0
 """The longest time without sending a byte while an upload's parts are joined. pgBackRest gives up after 20 s."""
 XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>'
+IDLE_UPLOAD_S = 3600.0
+"""An upload that gets no part for this long was given up. pgBackRest sends parts of a few megabytes."""
 PARTS = ".parts"
 """The folder beside the buckets for uploads in progress. No bucket's name begins with a dot."""
 LENGTH = re.compile(r"[0-9]{1,18}")
@@ -149,6 +152,13 @@ class Folder:
         name = uuid.uuid4().hex
         (self._parts / name).mkdir()
         return name
+
+    def drop_idle_uploads(self) -> None:
+        """Delete the parts of uploads that were given up. On a full volume, they would keep WAL from being stored."""
+        for upload in self._parts.iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if upload.is_dir() and time.time() - upload.stat().st_mtime > IDLE_UPLOAD_S:
+                    shutil.rmtree(upload, ignore_errors=True)
 
     def part(self, upload: str, number: str) -> Path:
         """Return the file of one part of an upload. Raises S3Error when there is no such upload."""

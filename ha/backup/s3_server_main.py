@@ -25,8 +25,10 @@ def main(settings: Settings) -> int:
     on_termination(lambda _signal: ended.set())
     folder: Path = settings.volume / FOLDER
     keys, shown = store_keys(passphrase()), Certificate(settings, settings.backup.host)
-    server = Server(settings.backup.port, Folder(folder), keys, lambda: shown.context)
+    objects = Folder(folder)
+    server = Server(settings.backup.port, objects, keys, lambda: shown.context)
     PeriodicTask("certificate", 5.0, shown.check).start()
+    PeriodicTask("uploads", 60.0, objects.drop_idle_uploads).start()
     threading.Thread(target=server.serve_forever, name="store", daemon=True).start()
     log.info("keeping backups in %s", folder)
     ended.wait()

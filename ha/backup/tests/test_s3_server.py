@@ -5,8 +5,10 @@ from __future__ import annotations
 import errno
 import hashlib
 import http.client
+import os
 import ssl
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
@@ -218,3 +220,13 @@ def test_an_invalid_content_length_is_refused_without_reading_the_body(port: int
         client.connection.request("PUT", "/backup/a", headers={"Content-Length": length})
         answer = client.connection.getresponse()
         assert (answer.status, answer.will_close) == (400, True)
+
+
+def test_only_an_upload_that_was_given_up_loses_its_parts(tmp_path):
+    folder = Folder(tmp_path)
+    idle, active = (folder.part(folder.begin(), "1") for _ in range(2))
+    for part in (idle, active):
+        part.touch()
+    os.utime(idle.parent, (0, time.time() - s3_server.IDLE_UPLOAD_S - 1))
+    folder.drop_idle_uploads()
+    assert (idle.exists(), active.exists()) == (False, True)
