@@ -38,10 +38,21 @@ CAUSES = (
 """Causes that an operator can fix, each with the message that replaces pgBackRest's own."""
 ASIDE = ("***", "HINT")
 """The beginnings of lines that add nothing to the cause."""
+MAX_LENGTH = 400
+"""The error becomes part of the agent's status, which its peers must be able to read within their timeouts."""
 
 
 def failed(error: Exception) -> str:
     """Return the error in one line, without the hints that PostgreSQL and pgBackRest give after it."""
+    line = _cause(error)
+    if len(line) <= MAX_LENGTH:
+        return line
+    # The output of a command that was killed at its timeout is the beginning of its result.
+    is_late = isinstance(error, CommandFailed) and error.code is None
+    return "the backup repository did not answer in time" if is_late else f"{line[:MAX_LENGTH]} ..."
+
+
+def _cause(error: Exception) -> str:
     text = error.output if isinstance(error, CommandFailed) else str(error)
     for pattern, cause in CAUSES:
         if pattern.search(text):

@@ -56,7 +56,7 @@ class CommandFailed(RuntimeError):
     """A command failed or timed out. The message has the last lines of its output."""
 
     def __init__(self, command: Sequence[str], code: int | None, output: str) -> None:
-        tail = " | ".join(output.strip().splitlines()[-4:])
+        tail = " | ".join(output.strip().splitlines()[-4:])[-2000:]
         how = "not done in time" if code is None else f"exit code {code}"
         super().__init__(f"{Path(command[0]).name} {' '.join(command[1:3])}: {how}: {tail}")
         self.code, self.output = code, output

@@ -80,3 +80,11 @@ def test_the_message_names_the_cause_instead_of_the_first_line(said: str, cause:
 def test_other_errors_are_reported_unchanged() -> None:
     assert failed(OSError("no route to host")) == "no route to host"
     assert failed(CommandFailed(["pgbackrest"], 29, " \n")) == "pgbackrest : exit code 29: "
+
+
+@pytest.mark.parametrize(("code", "message"), [(None, "did not answer in time"), (1, "xxx ...")])
+def test_an_error_is_short_whatever_the_command_has_printed(code, message):
+    error = CommandFailed(["pgbackrest"], code, "x" * 1_000_000)
+    assert failed(error).endswith(message)
+    assert len(failed(error)) < 500
+    assert len(str(error)) < 3000
