@@ -61,7 +61,7 @@ Point-in-time recovery finds a time only by commit records, and an import in one
 segments without any.
 """
 MIN_FREE_PERCENT = 10
-"""With less than this percentage of the volume free, unarchived WAL is dropped so that the database keeps running."""
+"""Unarchived WAL is dropped below this percentage of free space, if that is also so little that the status warns."""
 FILE = "wal-kept.conf"
 """The file in the run folder that sets wal_keep_size. kube-flask.conf includes it."""
 POLL_QUERY = """
@@ -97,7 +97,7 @@ class Poll:
 
 
 def _is_short(space: DiskSpace | None) -> bool:
-    return space is not None and space.free * 100 < space.size * MIN_FREE_PERCENT
+    return space is not None and space.needs_warning and space.free * 100 < space.size * MIN_FREE_PERCENT
 
 
 def _keep(count: int) -> str:
@@ -453,7 +453,7 @@ class Archiving:
             self._oldest = 0
             return
         if self.term and not self._is_lost:
-            log.error("dropping WAL that is not archived: less than %d %% is free", MIN_FREE_PERCENT)
+            log.error("dropping WAL that is not archived: the volume is nearly full")
         self._is_lost, self._backing_up = self.term is not None, 0
         if self._kept > KEPT:
             self._set_wal_keep_size(KEPT)

@@ -310,6 +310,15 @@ def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary)
     assert primary.archiving.backlog == 0
 
 
+@pytest.mark.parametrize(("free_gb", "broken"), [(95, False), (5, True)])
+def test_a_large_volume_keeps_unarchived_wal_until_few_gigabytes_are_left(primary, free_gb, broken):
+    opened(primary)
+    primary.tool.is_away = True
+    space = {"free_bytes": free_gb << 30, "size_bytes": 1000 << 30}
+    primary.status = replace(primary.status, lsn=37 * SEGMENT_BYTES, **space)
+    assert (primary.kept == "wal_keep_size = '256MB'", primary.archiving.broken) == (broken, broken)
+
+
 def test_a_new_primary_does_not_report_the_archive_of_its_earlier_data(primary):
     primary.archiving.archived = Segment(9, 2)
     primary.lead()
