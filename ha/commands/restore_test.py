@@ -108,6 +108,8 @@ def main(settings: Settings) -> int:
         return _failed(failed(error))
     log.info("restore test of %s passed; its newest data was %d s old", lineage, proof.behind_s)
     order = {"lineage": lineage, "behind_s": proof.behind_s, "took_s": proof.took_s}
+    # A test can take hours, in which the primary may have changed.
+    primary = primary_among([dict(node) for node in collect(settings).nodes]) or primary
     try:
         answer = call("POST", settings, settings.member(primary).host, "proven", LIMIT_S, order=order)
     except RequestError as error:
