@@ -9,17 +9,19 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 import psycopg2
 
+from ha.backup.archive_index import ArchiveIndex
 from ha.backup.archiving import ArchiveTerm, Archiving
 from ha.backup.catalog import Backup, Stanza, newest_history, sound, stanza_of
 from ha.backup.completeness import Completeness, assess
+from ha.backup.expiry import full_backups_to_keep, oldest_needed
 from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import began
-from ha.backup.pgbackrest import SESSION, failed, save_passphrase, stored_segments
+from ha.backup.pgbackrest import SESSION, failed, save_passphrase
 from ha.backup.schedule import due, rescheduled
 from ha.backup.succession import installation_of, left_behind
 from ha.base.logs import failure_level
@@ -70,7 +72,11 @@ class Backups:
         self._installation = installation
         self._listing: Completeness | None = None
         """What the repository had at the last read. A backup counts only once a read has shown all of its WAL."""
+        self._index: ArchiveIndex | None = None
         self._read_at = 0.0
+        self._expiry_error, self._expire_at = "", 0.0
+        self._unfinished = ""
+        """The type of the last backup, unless it has succeeded."""
         self._proven: int | None = None
         self._left_behind: list[str] = []
         self._not_continued: dict[str, str] | None = None
@@ -127,7 +133,9 @@ class Backups:
             "not_continued": self._not_continued if listing else None,
             "request": self._last_request,
             # Archiving and backups usually fail for the same reason, so report it once.
-            "error": "; ".join(dict.fromkeys(filter(None, (archiving.error, self._error)))),
+            "error": "; ".join(
+                dict.fromkeys(filter(None, (archiving.error, self._error, self._expiry_error)))
+            ),
         }
 
     @property
@@ -177,6 +185,7 @@ class Backups:
             self._listing, self._asked = None, self._asked if term else ""
             # The next lineage has no backup at all, and must not wait out the failures of this one.
             self._failures, self._not_before, self._error = 0, 0.0, ""
+            self._index, self._expiry_error, self._expire_at, self._unfinished = None, "", 0.0, ""
             return
         if time.monotonic() < self._not_before and not self._hurries:
             return
@@ -187,39 +196,91 @@ class Backups:
             listing = self._read(term, archiving.found)
         elif time.monotonic() - self._read_at > READ_EVERY_S or any(map(archiving.has, listing.awaited)):
             listing = self._read(term)
+        listing = self._expire(term, listing)
         if listing.awaited and not (archiving.broken or listing.has_gap):
             return
-        complete = listing.stanza
-        kind = due(self._schedule, complete, time.time(), broken=archiving.broken or listing.has_gap)
-        # A due full backup outranks a request, because an incremental backup needs a full one as its base.
-        kind = self._asked if self._asked and kind != "full" else kind
-        if kind:
-            # The first backup forces a checkpoint instead of waiting for one: until it exists, nothing can be restored.
-            self._make(term, kind, now=bool(self._asked) or not complete.backups)
+        if kind := self._next_kind(listing):
+            self._make(term, kind)
         else:
             # No backup is due, so an earlier failure came from reading the repository, which has now succeeded.
             self._failures, self._error = 0, ""
 
+    def _next_kind(self, listing: Completeness) -> str | None:
+        """Return the type of the backup to make now, or None."""
+        broken, full_fails = self.archiving.broken or listing.has_gap, self._unfinished == "full"
+        kind = due(self._schedule, listing.stanza, time.time(), broken=broken, full_fails=full_fails)
+        # A due full backup outranks a request, because an incremental backup needs a full one as its base.
+        kind = self._asked if self._asked and kind != "full" else kind
+        return "full" if kind and not listing.has_base else kind
+
+    def _expire(self, term: ArchiveTerm, listing: Completeness) -> Completeness:
+        """Delete the expired backups and their WAL, and return the new listing. A failure holds up no backup."""
+        if time.monotonic() < self._expire_at or not full_backups_to_keep(
+            listing.stored, self._needed(listing)
+        ):
+            return listing
+        tool, lineage = self.archiving.tool, self.archiving.lineage
+        self._expire_at, self._expiry_error = time.monotonic() + READ_EVERY_S, ""
+        try:
+            # Only a backup whose WAL this very read has listed may take the place of older ones.
+            needed = self._needed(listing)
+            listing = self._read(term, also=needed)
+            if self._needed(listing) == needed and (
+                count := full_backups_to_keep(tool.stanza(lineage).backups, needed)
+            ):
+                log.info("decision expire backups: keeping the last %d full ones of %s", count, lineage)
+                self._run_while_primary(term, tool.expire(lineage, count))
+                listing = self._read(term)
+        except Abandoned as why:
+            log.info("gave up the expiry: %s", why)
+        except CommandFailed as error:
+            self._expiry_error = f"old backups cannot be deleted: {failed(error)}"
+            log.warning("%s", self._expiry_error)
+        return listing
+
+    def _needed(self, listing: Completeness) -> Backup | None:
+        return oldest_needed(listing.stanza.backups, self._schedule.keep_d, time.time())
+
+    def _run_while_primary(self, term: ArchiveTerm, command: list[str]) -> None:
+        """Run pgBackRest for as long as it makes progress. Raises CommandFailed and Abandoned."""
+
+        def unwanted() -> str | None:
+            return None if self.archiving.is_current(term) else "this instance is no longer primary"
+
+        if why := unwanted():
+            raise Abandoned(why)
+        run_copy(command, beat=lambda: None, env=SESSION, unwanted=unwanted)
+
     def _follow_schedule(self) -> None:
         new = rescheduled(self._schedule, self._declared())
         if new != self._schedule:
-            self._schedule = new
+            # A shorter retention may be the remedy for a full repository.
+            self._schedule, self._not_before, self._expire_at = new, 0.0, 0.0
             values = (new.every_h, new.full_every_d, new.keep_d)
             log.info("backups are now made every %d h, in full every %d days, kept for %d days", *values)
 
-    def _read(self, term: ArchiveTerm, found: Stanza | None = None) -> Completeness:
-        """Read the stanza, unless it is given as `found`, list its WAL, and read the time of the last restore test."""
+    def _read(
+        self, term: ArchiveTerm, found: Stanza | None = None, also: Backup | None = None
+    ) -> Completeness:
+        """Read the stanza, unless it is given as `found`, check its WAL, and read the time of the last restore test.
+
+        The WAL of the newest backups is always listed, and so is that of the backup `also`.
+        """
         archiving = self.archiving
-        tool, up_to = archiving.tool, archiving.archived
+        tool, up_to = archiving.tool, archiving.archived.number if archiving.archived else 0
         stanzas = cache(tool.stanzas)
         stanza = found or sound(stanza_of(archiving.lineage, stanzas()), term.before, term.timeline)
         if stanza.why:
             raise OSError(stanza.why)
-        names = tool.names(stanza, "--recurse") if stanza.backups else {}
+        names = tool.names(stanza) if stanza.backups else {}
         if (timeline := newest_history(names)) > term.timeline:
             archiving.begin_again(why := f"another writer has archived the timeline {timeline}")
             raise OSError(why)
-        listing = assess(stanza, stored_segments(stanza, names), term, up_to.number if up_to else 0)
+        if self._index is None or self._index.term is not term:
+            self._index = ArchiveIndex(term)
+        needed = [range(one.first, one.last + 1) for one in (stanza.newest, stanza.newest_full, also) if one]
+        runs = self._index.check(names, up_to, needed, partial(tool.segments_in, stanza))
+        listing = assess(stanza, runs, up_to)
         self._compare_lineages(stanzas)
         self._listing, self._read_at = listing, time.monotonic()
         if isinstance(self._outcome, Backup) and self._outcome not in listing.usable:
@@ -241,31 +302,19 @@ class Backups:
             {"lineage": left[0], "why": archiving.doubt} if left and archiving.doubt else None
         )
 
-    def _make(self, term: ArchiveTerm, kind: str, *, now: bool) -> None:
+    def _make(self, term: ArchiveTerm, kind: str) -> None:
         self._running = kind
         archiving, begun = self.archiving, time.monotonic()
         log.info("decision back up: %s, into %s", kind, archiving.lineage)
         archiving.backing_up()
-        if now:
-            # Until the first checkpoint after a promotion, pg_control has the old timeline and pgBackRest refuses.
-            with suppress(psycopg2.Error):
-                self._server.query("CHECKPOINT")
+        # Until the first checkpoint after a promotion, pg_control has the old timeline and pgBackRest refuses.
+        with suppress(psycopg2.Error):
+            self._server.query("CHECKPOINT")
         earlier, owner = self._listing.usable if self._listing else (), self._installation.now
-        command = archiving.tool.backup(
-            archiving.lineage,
-            kind,
-            self._schedule.keep_d,
-            now=now,
-            owner=owner,
-            continues=archiving.continues,
-        )
+        command = archiving.tool.backup(archiving.lineage, kind, owner=owner, continues=archiving.continues)
+        self._unfinished = kind
         try:
-            run_copy(
-                command,
-                beat=lambda: None,
-                env=SESSION,
-                unwanted=lambda: None if archiving.is_current(term) else "this instance is no longer primary",
-            )
+            self._run_while_primary(term, command)
             listing = self._read(term)
         except Abandoned as why:
             log.info("gave up the backup: %s", why)
@@ -282,7 +331,7 @@ class Backups:
         elif not self.archiving.backed_up(made.first):
             self._record_failure(NO_SPACE)
         else:
-            self._failures, self._error = 0, ""
+            self._failures, self._error, self._unfinished = 0, "", ""
             self._outcome = made if self._asked else self._outcome
         self._asked = ""
 

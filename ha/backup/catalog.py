@@ -26,6 +26,7 @@ __all__ = [
     "archive_major",
     "choose",
     "committed",
+    "first_needed",
     "is_of_other_data",
     "last_commit_in",
     "newest_history",
@@ -36,7 +37,6 @@ __all__ = [
     "stanza_of",
     "stanzas",
     "target_timeline",
-    "unbroken_since",
 ]
 
 COMMIT = re.compile(r"\b(?:COMMIT|ABORT)\b\D*(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)?) UTC")
@@ -45,6 +45,8 @@ RECORD_LSN = re.compile(r"\blsn: (\w+/\w+),")
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 INSTALLATION, CONTINUES, OWNER = "kube-flask-installation", "kube-flask-continues", "kube-flask-owner"
 """The keys of the pgBackRest annotations that each backup gets. Older releases neither write nor read them."""
+FALLBACKS = 2
+"""The default retention keeps this many full backups besides the newest."""
 LOOK_BACK = 16
 """The search for a commit reads every one of this many last segments.
 
@@ -243,23 +245,22 @@ def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
     return [Span(backups, tuple(run)) for backups, run in found if backups]
 
 
+def first_needed(stanza: Stanza, wanted: RecoveryPoint | None) -> int:
+    """Return the first segment that a restore of this target can need; 0 if that may be any.
+
+    A restore falls back to older backups if one is unusable, but not by more than FALLBACKS full ones.
+    """
+    if wanted is None or wanted.name:
+        return 0
+    full = (one for one in stanza.backups if one.full)
+    earlier = sorted(one.first for one in full if wanted.at is None or one.ended <= wanted.at.timestamp())
+    return earlier[-FALLBACKS - 1] if len(earlier) > FALLBACKS else 0
+
+
 def _has_wal(run: Sequence[Segment], backup: Backup) -> bool:
     """Return whether a run has the backup's WAL. An earlier timeline's segment of the same number does not."""
     is_within = run[0].number <= backup.first <= backup.last <= run[-1].number
     return is_within and run[backup.last - run[0].number].timeline >= backup.timeline
-
-
-def unbroken_since(stanza: Stanza, archived: Collection[Segment]) -> int | None:
-    """Return the end time of the oldest backup after which the archive has no gap, or None without a backup.
-
-    The newest backup always qualifies, even if its WAL is not archived yet.
-    """
-    if stanza.newest is None:
-        return None
-    runs = _runs(archived)
-    goes_on = bool(runs) and stanza.newest.first <= runs[-1][-1].number + 1
-    first = min(runs[-1][0].number, stanza.newest.first) if goes_on else stanza.newest.first
-    return min(backup.ended for backup in stanza.backups if backup.first >= first)
 
 
 def _runs(archived: Collection[Segment]) -> list[list[Segment]]:

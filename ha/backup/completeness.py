@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from ha.backup.archive_position import ArchiveTerm, segment_at
-from ha.backup.catalog import Backup, Stanza, unbroken_since
-from ha.postgres.wal.wal_names import Segment
+from ha.backup.catalog import Backup, Stanza
 
-__all__ = ["Completeness", "assess"]
+__all__ = ["Completeness", "assess", "unbroken_since"]
 
 
 @dataclass(frozen=True)
@@ -17,36 +15,57 @@ class Completeness:
     """A stanza with only its complete backups, and what else the listing has shown.
 
     awaited: the backups whose last WAL is still to be archived. first: the Unix time from which point-in-time recovery
-    has no gap. has_gap: WAL since the newest backup is missing, so the present state cannot be restored.
+    has no gap. has_gap: WAL since the newest backup is missing, so the present state cannot be restored. stored: all
+    backups, also the unusable ones.
     """
 
     stanza: Stanza
     awaited: tuple[Backup, ...] = ()
     first: int | None = None
     has_gap: bool = False
+    stored: tuple[Backup, ...] = ()
 
     @property
     def usable(self) -> tuple[Backup, ...]:
         """The backups that are complete, or will be."""
         return (*self.stanza.backups, *self.awaited)
 
+    @property
+    def has_base(self) -> bool:
+        """Whether the full backup is usable on which pgBackRest would base an incremental one."""
+        return Stanza("", self.stored).newest_full in self.usable
 
-def assess(stanza: Stanza, listed: Collection[Segment], term: ArchiveTerm, up_to: int) -> Completeness:
-    """Judge a stanza's backups. up_to: the last segment that had been archived in order when the listing began."""
-    own = [
-        one
-        for one in listed
-        if one.number <= up_to and one == segment_at(one.number, term.before, term.timeline)
-    ]
-    numbers = {one.number for one in own}
+
+def assess(stanza: Stanza, runs: Sequence[range], up_to: int) -> Completeness:
+    """Judge a stanza's backups by the archived runs of segments, oldest first.
+
+    up_to: the last segment that had been archived in order when the listing began.
+    """
 
     def has_wal(backup: Backup, last: int) -> bool:
-        return numbers.issuperset(range(backup.first, min(last, up_to) + 1))
+        last = min(last, up_to)
+        return backup.first > last or any(backup.first in run and last in run for run in runs)
 
-    usable = replace(stanza, backups=tuple(one for one in stanza.backups if has_wal(one, one.last)))
+    # A bucket's expiry rule deletes a full backup's files together with its WAL, and leaves pgBackRest's list as it is.
+    lost = {one.label for one in stanza.backups if not has_wal(one, one.last)}
+    kept = (one for one in stanza.backups if lost.isdisjoint((one.label, one.label.partition("_")[0])))
+    usable = replace(stanza, backups=tuple(kept))
     return Completeness(
         replace(stanza, backups=tuple(one for one in usable.backups if one.last <= up_to)),
         tuple(one for one in usable.backups if one.last > up_to),
-        unbroken_since(usable, own),
+        unbroken_since(usable, runs),
         has_gap=usable.newest is not None and not has_wal(usable.newest, up_to),
+        stored=stanza.backups,
     )
+
+
+def unbroken_since(stanza: Stanza, runs: Sequence[range]) -> int | None:
+    """Return the end time of the oldest backup after which the archive has no gap, or None without a backup.
+
+    The newest backup always qualifies, even if its WAL is not archived yet.
+    """
+    if stanza.newest is None:
+        return None
+    goes_on = bool(runs) and stanza.newest.first <= runs[-1].stop
+    first = min(runs[-1].start, stanza.newest.first) if goes_on else stanza.newest.first
+    return min(backup.ended for backup in stanza.backups if backup.first >= first)

@@ -13,11 +13,14 @@ import hmac
 import json
 import re
 import shlex
+import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
@@ -29,7 +32,9 @@ from ha.backup.catalog import (
     Stanza,
     annotation_options,
     archive_major,
+    choose,
     committed,
+    first_needed,
     last_commit_in,
     newest_history,
     search_distances,
@@ -43,6 +48,7 @@ from ha.backup.failure import failed
 from ha.backup.installation import Installation
 from ha.backup.lineage import began
 from ha.backup.recovery_target import RecoveryPoint, shown
+from ha.backup.repository_keys import AZURE_KEYS, S3_KEYS, with_current_keys
 from ha.backup.signature import Keys
 from ha.backup.succession import History
 from ha.base.atomic_file import put
@@ -52,7 +58,15 @@ from ha.base.settings import Settings, SettingsError
 from ha.net.tls import ca_file
 from ha.postgres.sessions.platform_sessions import HOME, options
 from ha.postgres.version import program
-from ha.postgres.wal.wal_names import Ancestor, Segment, ancestors, history_name, parse_lsn, segment_named
+from ha.postgres.wal.wal_names import (
+    SEGMENTS_PER_LOG,
+    Ancestor,
+    Segment,
+    ancestors,
+    history_name,
+    parse_lsn,
+    segment_named,
+)
 
 __all__ = [
     "FOLDER",
@@ -68,7 +82,6 @@ __all__ = [
     "repository_path",
     "save_passphrase",
     "store_keys",
-    "stored_segments",
 ]
 
 MOUNTED = Path("/etc/kube-flask/backup")
@@ -104,6 +117,8 @@ BATCH = 4 * READERS
 PROGRESS_EVERY_S = 5.0
 POINT = re.compile(r"(?:\blsn: (\w+/\w+),.*?)?\bRESTORE_POINT (.*)")
 """Matches the LSN and the name of a restore point in a line of pg_waldump."""
+_CONFIGURING = threading.Lock()
+"""Uploads and backups run in several threads, and share a configuration file."""
 
 
 class Stored(NamedTuple):
@@ -159,7 +174,6 @@ def configuration(settings: Settings, lineage: str, mounted: Path = MOUNTED) -> 
         # Bundle small files, and store only the changed blocks of large ones.
         "repo1-bundle": "y",
         "repo1-block": "y",
-        "repo1-retention-full-type": "time",
         **_store(settings, secret, mounted),
         **_trusted_cas(settings, mounted),
         "compress-type": "zst",
@@ -199,8 +213,7 @@ def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
             return {
                 "repo1-type": "azure",
                 "repo1-azure-container": backup.bucket,
-                "repo1-azure-account": _needed(mounted, "account"),
-                "repo1-azure-key": _needed(mounted, "key"),
+                **{option: _needed(mounted, name) for option, name in AZURE_KEYS.items()},
             }
     store = {
         "repo1-type": "s3",
@@ -219,8 +232,7 @@ def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
         return {**store, "repo1-s3-key": keys.name, "repo1-s3-key-secret": keys.secret}
     if not _value(mounted, "access-key-id"):
         return {**store, "repo1-s3-key-type": "web-id"}
-    names = {"repo1-s3-key": "access-key-id", "repo1-s3-key-secret": "secret-access-key"}
-    return {**store, **{option: _needed(mounted, name) for option, name in names.items()}}
+    return {**store, **{option: _needed(mounted, name) for option, name in S3_KEYS.items()}}
 
 
 def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
@@ -267,12 +279,22 @@ class PgBackRest:
         """Rewrite the configuration if the credentials or the stanza have changed."""
         text = configuration(self._settings, lineage, self._mounted)
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        if self._config.exists() and self._config.read_text() == text:
+        with _CONFIGURING:
+            if not (self._config.exists() and self._config.read_text() == text):
+                put(self._config, text)
+
+    def _refresh_keys(self) -> None:
+        """Put replaced access keys into the configuration. If that fails, the command runs with the former ones."""
+        if self._settings.backup.kind == "volume":
             return
-        put(self._config, text)
+        with _CONFIGURING, suppress(OSError, SettingsError):
+            text = self._config.read_text()
+            if (current := with_current_keys(text, partial(_value, self._mounted))) != text:
+                put(self._config, current)
 
     def command(self, *words: str, lineage: str = "") -> list[str]:
         """Return the command line of a pgBackRest command."""
+        self._refresh_keys()
         of = [f"--stanza={lineage}"] if lineage else []
         return ["pgbackrest", f"--config={self._config}", *of, *words]
 
@@ -284,32 +306,24 @@ class PgBackRest:
         self._run("stanza-create", lineage=lineage)
 
     def backup(
-        self,
-        lineage: str,
-        kind: str,
-        keep_d: int,
-        *,
-        now: bool,
-        owner: Installation,
-        continues: Sequence[str] = (),
+        self, lineage: str, kind: str, *, owner: Installation, continues: Sequence[str] = ()
     ) -> list[str]:
         """Return the low-priority command for a `full` or `incr` backup. Run it with the environment SESSION.
 
-        With `now` it forces a checkpoint, which causes I/O. Otherwise it waits up to 5 minutes for the next one.
-        `continues` are the earlier lineages of the data. Afterwards it expires what `keep_d` days no longer need.
+        `continues` are the earlier lineages of the data.
         """
-        fast = "--start-fast" if now else "--no-start-fast"
-        # The archive check is off, because it would wait for PostgreSQL's own archiver, which is not used. Resuming is
-        # off, because pgBackRest compares only sizes and timestamps. Another instance's files may match in both and
-        # still have other content.
-        words = (f"--type={kind}", fast, "--no-archive-check", "--no-resume", "backup")
+        # The backup forces its checkpoint, because a spread one can take longer than pgBackRest waits. The archive
+        # check is off, because it would wait for PostgreSQL's own archiver, which is not used. Resuming is off, because
+        # pgBackRest compares only sizes and timestamps. Another instance's files may match in both and still have
+        # other content.
+        words = (f"--type={kind}", "--start-fast", "--no-archive-check", "--no-resume", "--no-expire-auto")
         origin = annotation_options(owner, continues)
-        return [
-            "nice",
-            "-n",
-            "15",
-            *self.command(*origin, f"--repo1-retention-full={keep_d}", *words, lineage=lineage),
-        ]
+        return ["nice", "-n", "15", *self.command(*origin, *words, "backup", lineage=lineage)]
+
+    def expire(self, lineage: str, full_backups: int) -> list[str]:
+        """Return the command that deletes all backups and WAL from before this many of the newest full backups."""
+        retention = ("--repo1-retention-full-type=count", f"--repo1-retention-full={full_backups}")
+        return ["nice", "-n", "15", *self.command(*retention, "expire", lineage=lineage)]
 
     def push(self, lineage: str, file: Path, timeout_s: float = SECONDS) -> None:
         """Archive a WAL segment or a timeline history file. A file that is already archived stays unchanged."""
@@ -365,30 +379,63 @@ class PgBackRest:
         """
         if stanza.why or not stanza.backups:
             return []
-        listed = self.names(stanza, "--recurse")
-        files = stored_segments(stanza, listed)
-        found = spans(self._sound(stanza, newest_history(listed)), files)
-        if wanted is not None and wanted.at is None:
-            return found
-        at = wanted.at if wanted else None
-        return [replace(span, ends=self._some_commit(files, span, at)) for span in found]
+        return self._spans(stanza, wanted)[0]
+
+    def _spans(
+        self, stanza: Stanza, wanted: RecoveryPoint | None
+    ) -> tuple[list[Span], dict[Segment, Stored]]:
+        """Return the spans and their files. Old WAL is listed only if the recent WAL cannot serve the target."""
+        sound_ones = self._sound(stanza, newest_history(self.names(stanza)))
+        for since in dict.fromkeys((first_needed(sound_ones, wanted), 0)):
+            files = self.segments_since(stanza, since)
+            found = spans(sound_ones, files)
+            if wanted is None or wanted.at is not None:
+                at = wanted.at if wanted else None
+                found = [replace(span, ends=self._some_commit(files, span, at)) for span in found]
+            if wanted and not isinstance(choose(stanza, wanted, found), str):
+                break
+        return found, files
 
     def last_commit(self, stanza: Stanza) -> Commit | None:
         """Return the last transaction that a restore of `latest` replays, or None if there is none or no backup."""
-        if not (found := self.spans(stanza, RecoveryPoint())):
+        if stanza.why or not stanza.backups:
             return None
-        files, wal = stored_segments(stanza, self.names(stanza, "--recurse")), found[-1].wal
+        found, files = self._spans(stanza, RecoveryPoint())
+        wal = found[-1].wal if found else ()
         searched = (wal[-back] for back in search_distances(len(wal)))
         commits = (
             last_commit_in(self._dump(files[one].path, "Transaction"), one.timeline) for one in searched
         )
         return next(filter(None, commits), None)
 
+    def segments_since(self, stanza: Stanza, first: int, last: int | None = None) -> dict[Segment, Stored]:
+        """Return the archived segments in the folders that can have the numbers from `first` to `last`."""
+        starts = ((name, segment_named(f"{name}00000000")) for name in self.names(stanza))
+        folders = [
+            name
+            for name, start in starts
+            if start and first < start.number + SEGMENTS_PER_LOG and (last is None or start.number <= last)
+        ]
+        return self.segments_in(stanza, folders)
+
+    def segments_in(self, stanza: Stanza, folders: Iterable[str]) -> dict[Segment, Stored]:
+        """Return the archived segments in these folders. Each has its own timeout, so their number has no limit."""
+
+        def segments(folder: str) -> dict[Segment, Stored]:
+            listed = self.names(stanza, within=f"/{folder}").items()
+            return {
+                segment: Stored(f"{_archive(stanza)}/{folder}/{name}", float(about.get("time", 0)))
+                for name, about in listed
+                if (segment := segment_named(_file(name)))
+            }
+
+        with ThreadPoolExecutor(READERS) as threads:
+            return {segment: file for one in threads.map(segments, folders) for segment, file in one.items()}
+
     def stored(self, stanza: Stanza, segments: Sequence[Segment]) -> list[Segment]:
         """Return those of the segments that are in the archive. It lists only their folders."""
-        folders = {segment.name[:FOLDER_DIGITS] for segment in segments}
-        names = {_file(path) for folder in folders for path in self.names(stanza, within=f"/{folder}")}
-        return [segment for segment in segments if segment.name in names]
+        found = self.segments_in(stanza, {segment.name[:FOLDER_DIGITS] for segment in segments})
+        return [segment for segment in segments if segment in found]
 
     def checksum(self, stanza: Stanza, segment: Segment) -> str:
         """Return the SHA-1 of an archived segment, which is part of its name. Raises OSError if it is not listed."""
@@ -405,7 +452,7 @@ class PgBackRest:
         self, stanza: Stanza, of: Sequence[Span], name: str, say: Callable[[str], None] = lambda text: None
     ) -> bool:
         """Return whether a restore point of that name can be reached. For an unknown name, this reads all WAL."""
-        files = stored_segments(stanza, self.names(stanza, "--recurse"))
+        files = self.segments_since(stanza, 0)
         return any(
             self._search(
                 [files[one] for one in reversed(span.wal) if one.number >= span.backups[0].last],
@@ -420,7 +467,7 @@ class PgBackRest:
         self, stanza: Stanza, first: Backup, name: str, say: Callable[[str], None] = lambda text: None
     ) -> bool:
         """Return whether the WAL that is left from before the end of the first backup has that restore point."""
-        files = stored_segments(stanza, self.names(stanza, "--recurse"))
+        files = self.segments_since(stanza, 0, first.last)
         early = sorted((one for one in files if one.number <= first.last), key=lambda one: -one.number)
         return self._search([files[one] for one in early], name, say)
 
@@ -446,10 +493,10 @@ class PgBackRest:
         """Leave out the backups that end on an abandoned branch. `timeline` is the newest history file's, or 0."""
         return sound(stanza, self.ancestors(stanza, timeline), timeline) if timeline else stanza
 
-    def names(self, stanza: Stanza, *options: str, within: str = "") -> dict[str, dict[str, float]]:
+    def names(self, stanza: Stanza, *, within: str = "") -> dict[str, dict[str, float]]:
         """List the stanza's archive, or the folder `within` it, by relative paths."""
         listed: dict[str, dict[str, float]] = json.loads(
-            self._run("--output=json", *options, "repo-ls", _archive(stanza) + within)
+            self._run("--output=json", "repo-ls", _archive(stanza) + within)
         )
         return listed
 
@@ -495,16 +542,6 @@ class PgBackRest:
 
 def _archive(stanza: Stanza) -> str:
     return f"archive/{stanza.lineage}/{stanza.archive}"
-
-
-def stored_segments(stanza: Stanza, listed: Mapping[str, Mapping[str, float]]) -> dict[Segment, Stored]:
-    """Return where the stanza's segments are in the repository, from the listing of its archive."""
-    found = ((segment_named(_file(path)), path, about) for path, about in listed.items())
-    return {
-        segment: Stored(f"{_archive(stanza)}/{path}", float(about.get("time", 0)))
-        for segment, path, about in found
-        if segment
-    }
 
 
 def _file(path: str) -> str:

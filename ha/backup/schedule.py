@@ -29,12 +29,18 @@ def rescheduled(settings: Backup, section: Mapping[str, Any]) -> Backup:
     return replace(settings, **values) if is_valid else settings
 
 
-def due(settings: Backup, stanza: Stanza, now: float, *, broken: bool = False) -> str | None:
+def due(
+    settings: Backup, stanza: Stanza, now: float, *, broken: bool = False, full_fails: bool = False
+) -> str | None:
     """Return pgBackRest's type for the backup that is due now, or None if none is.
 
     `broken` means that the WAL since the last backup has a gap, so a new backup is needed at once.
+    `full_fails` means that the last full backup failed. An incremental one may still succeed, so it goes first if due.
     """
     full, newest = stanza.newest_full, stanza.newest
-    if full is None or newest is None or now - full.ended >= settings.full_every_d * DAY_S:
+    if full is None or newest is None:
         return "full"
-    return "incr" if broken or now - newest.ended >= settings.every_h * HOUR_S else None
+    is_any_due = broken or now - newest.ended >= settings.every_h * HOUR_S
+    if now - full.ended >= settings.full_every_d * DAY_S and not (full_fails and is_any_due):
+        return "full"
+    return "incr" if is_any_due else None

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ha.backup.catalog import Backup, Span, Stanza
-from ha.backup.pgbackrest import FOLDER_DIGITS, PgBackRest, repository_path, stored_segments
+from ha.backup.pgbackrest import FOLDER_DIGITS, PgBackRest, repository_path
 from ha.backup.recovery_target import parse_point
 from ha.base.process import CommandFailed
 from ha.postgres.wal.wal_names import Segment, segment_of
@@ -65,7 +65,7 @@ class Repository(PgBackRest):
 
     def read_wal_of(self, stanza: Stanza, span: Span, backup: Backup) -> None:
         """Read the WAL that a backup needs to become consistent. A bucket may list objects that it cannot deliver."""
-        files = stored_segments(stanza, self.names(stanza, "--recurse"))
+        files = self.segments_since(stanza, backup.first, backup.last)
         for segment in span.wal:
             if backup.first <= segment.number <= backup.last and segment in files:
                 self._run("repo-get", files[segment].path)
@@ -83,5 +83,5 @@ class Repository(PgBackRest):
             folders := [name for name in self.names(stanza) if len(name) == FOLDER_DIGITS and name.isalnum()]
         ):
             return None
-        stored = stored_segments(stanza, self.names(stanza, within=f"/{max(folders)}"))
+        stored = self.segments_in(stanza, [max(folders)])
         return max(((segment, file.at) for segment, file in stored.items()), default=None)

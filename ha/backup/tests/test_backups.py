@@ -25,6 +25,7 @@ from ha.quorum.record import Epoch, Record
 from ha.tests.stand_ins import World
 
 FOUR, LINEAGE = Epoch(4), "20261218-210405-3f9c"
+OPTIONS = "--start-fast --no-archive-check --no-resume --no-expire-auto"
 BEFORE = (Ancestor(1, 5 * SEGMENT_BYTES),)
 
 
@@ -68,6 +69,8 @@ class Primary:
         self, command: list[str], *, beat: Any, env: dict[str, str], unwanted: Callable[[], str | None]
     ) -> str:
         assert "statement_timeout=0" in env["PGOPTIONS"]
+        if "expire" in command:
+            return self.expire(int(command[-2].partition("=")[2]))
         self.ends(unwanted)
         self.command = command
         self.calls.append(
@@ -90,9 +93,18 @@ class Primary:
         )
         return ""
 
-    def listing(self, *_: Any) -> dict[str, Any]:
+    def expire(self, count: int) -> str:
+        self.calls.append(f"keep {count}")
+        oldest = [one for one in self.there if one.full][-count]
+        del self.there[: self.there.index(oldest)]
+        return ""
+
+    def listing(self, _: Stanza, within: str = "") -> dict[str, Any]:
         numbers = set(range(self.backups.archiving.archived.number + 1)) - self.missing
-        return {name: {} for name in (*(segment_at(one, BEFORE, 2).name for one in numbers), *self.other)}
+        names = (*(segment_at(one, BEFORE, 2).name for one in numbers), *self.other)
+        if within:
+            return {name: {} for name in names if name.startswith(within[1:])}
+        return {name[:16]: {} for name in names}
 
     def lose_wal(self) -> None:
         """Simulate that WAL was lost before it was archived."""
@@ -107,7 +119,7 @@ def primary(world: World, monkeypatch: pytest.MonkeyPatch) -> Primary:
 def test_the_first_backup_is_full_and_immediate_and_the_next_one_waits(primary: Primary) -> None:
     for _ in range(3):
         primary.backups.run_once()
-    assert primary.calls == [f"--stanza={LINEAGE} --type=full --start-fast --no-archive-check --no-resume"]
+    assert primary.calls == [f"--stanza={LINEAGE} --type=full {OPTIONS}"]
     reported = primary.backups.status
     assert reported["last"] == reported["last_full"] == primary.there[0].ended
 
@@ -117,9 +129,7 @@ def test_a_manual_backup_ignores_the_schedule(primary: Primary, kind: str) -> No
     primary.backups.run_once()
     assert primary.backups.request(kind) is None
     primary.backups.run_once()
-    assert primary.calls[1:] == [
-        f"--stanza={LINEAGE} --type={kind} --start-fast --no-archive-check --no-resume"
-    ]
+    assert primary.calls[1:] == [f"--stanza={LINEAGE} --type={kind} {OPTIONS}"]
 
 
 def test_a_backup_counts_once_its_wal_is_archived_and_blocks_others_until_then(primary: Primary) -> None:
@@ -146,7 +156,7 @@ def test_a_backup_that_ended_on_an_abandoned_branch_is_made_again(primary: Prima
         Backup("x", True, int(time.time()), first=5, last=5, timeline=1, stop=5 * SEGMENT_BYTES + 400)
     ]
     primary.backups.run_once()
-    assert primary.calls == [f"--stanza={LINEAGE} --type=full --start-fast --no-archive-check --no-resume"]
+    assert primary.calls == [f"--stanza={LINEAGE} --type=full {OPTIONS}"]
 
 
 def test_lost_wal_triggers_the_next_backup(primary: Primary) -> None:
@@ -155,9 +165,7 @@ def test_lost_wal_triggers_the_next_backup(primary: Primary) -> None:
     assert primary.backups.archiving.broken
     primary.first = 12
     primary.backups.run_once()
-    assert primary.calls[1:] == [
-        f"--stanza={LINEAGE} --type=incr --no-start-fast --no-archive-check --no-resume"
-    ]
+    assert primary.calls[1:] == [f"--stanza={LINEAGE} --type=incr {OPTIONS}"]
     assert not primary.backups.archiving.broken
 
 
@@ -297,9 +305,7 @@ def test_a_changed_schedule_applies_unless_it_is_invalid_or_for_another_reposito
     primary.declared |= {"every_h": 1, "keep_d": 3, **other}
     primary.backups.run_once()
     assert len(primary.calls) == applies
-    primary.backups.request("full")
-    primary.backups.run_once()
-    assert f"--repo1-retention-full={3 if applies else 14}" in primary.command
+    assert primary.backups._schedule.keep_d == (3 if applies else 14)
 
 
 @pytest.mark.parametrize("is_awaited", [False, True])
@@ -331,3 +337,67 @@ def test_a_later_timeline_in_the_archive_makes_the_primary_choose_its_lineage_ag
     primary.backups.tick()
     assert primary.backups.status["last"] is None
     assert "timeline 3" in primary.backups.archiving._conflict
+
+
+def aged(*days: float) -> list[Backup]:
+    """Return full backups of these ages. The first needs segment 1, the second segment 2, and so on."""
+    now = time.time()
+    return [
+        Backup(f"{n}F", True, int(now - age * 86400), first=n, last=n, timeline=1)
+        for n, age in enumerate(days, 1)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("days", "missing", "kept"),
+    [
+        pytest.param((13, 6, 0), (), "123", id="none is old enough"),
+        pytest.param((15, 8, 0), (), "123", id="the oldest is needed for the last 14 days"),
+        pytest.param((22, 15, 8, 0), (), "234", id="a younger one covers them"),
+        pytest.param((22, 15, 8, 0), (2, 3, 4), "1234", id="only the oldest restores"),
+        pytest.param((29, 22, 15, 0), (3,), "234", id="an unusable one does not count"),
+    ],
+)
+def test_which_backups_expire_although_no_backup_succeeds(primary, days, missing, kept):
+    primary.there, primary.missing, primary.ends = aged(*days), set(missing), fail
+    primary.backups.tick()
+    assert [one.label for one in primary.there] == [f"{number}F" for number in kept]
+
+
+def test_expiry_lists_the_wal_of_the_backup_that_it_relies_on_again(primary):
+    primary.there = aged(12, 5, 0)
+    primary.backups.run_once()
+    primary.missing, primary.declared["keep_d"] = {2}, 4
+    primary.backups.run_once()
+    assert len(primary.there) == 3
+
+
+def test_a_shorter_retention_frees_space_during_the_back_off(primary):
+    primary.there, primary.ends = aged(15, 8), fail
+    primary.backups.tick()
+    primary.declared["keep_d"] = 1
+    primary.backups.tick()
+    assert [one.label for one in primary.there] == ["2F"]
+
+
+def test_a_failed_expiry_is_reported_and_holds_up_no_backup(primary, monkeypatch):
+    primary.there = aged(22, 15)
+    monkeypatch.setattr(primary, "expire", fail)
+    primary.backups.tick()
+    assert seen(primary) == (1, "old backups cannot be deleted: ERROR: [103]: away")
+
+
+def test_an_incremental_backup_is_made_while_full_ones_fail(primary, world):
+    primary.there, well, primary.ends = aged(8), primary.ends, fail
+    primary.backups.tick()
+    primary.ends = well
+    world.sleep(60)
+    for _ in range(2):
+        primary.backups.tick()
+    assert [one.split()[1] for one in primary.calls] == ["--type=incr", "--type=full"]
+
+
+def test_no_incremental_backup_is_based_on_an_unusable_full_one(primary):
+    primary.there, primary.missing = aged(3, 2), {2}
+    primary.backups.run_once()
+    assert [one.split()[1] for one in primary.calls] == ["--type=full"]

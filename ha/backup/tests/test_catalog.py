@@ -15,13 +15,13 @@ from ha.backup.catalog import (
     Stanza,
     choose,
     committed,
+    first_needed,
     reachable,
     search_distances,
     sound,
     spans,
     stanzas,
     target_timeline,
-    unbroken_since,
 )
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.schedule import due
@@ -202,17 +202,18 @@ def test_fewer_segments_are_searched_further_from_the_end() -> None:
 
 
 @pytest.mark.parametrize(
-    ("archived", "since"),
+    ("wanted", "first"),
     [
-        pytest.param(wal(3, 4, 5, 6, 7, 8), 1000, id="no gap"),
-        pytest.param(wal(3, 4, 5, 6), 1000, id="the newest backup's WAL is archived next"),
-        pytest.param(wal(3, 4, 7, 8, 9), 6000, id="a gap between the backups"),
-        pytest.param(wal(3, 4), 6000, id="a gap, and the newest backup's WAL is pending"),
-        pytest.param([], 6000, id="nothing is archived yet"),
+        pytest.param(RecoveryPoint(), 300, id="latest falls back by two full backups"),
+        pytest.param(RecoveryPoint(datetime.fromtimestamp(4500, UTC)), 200, id="so does a time"),
+        pytest.param(RecoveryPoint(datetime.fromtimestamp(2500, UTC)), 0, id="an early time"),
+        pytest.param(RecoveryPoint(name="here"), 0, id="a restore point can be anywhere"),
+        pytest.param(None, 0, id="a listing shows everything"),
     ],
 )
-def test_the_start_of_gapless_recovery(archived: list[Segment], since: int) -> None:
-    assert unbroken_since(Stanza(LINEAGE, (backup(1000, 3), backup(6000, 7))), archived) == since
+def test_from_which_segment_a_restore_lists_the_archive(wanted, first):
+    made = tuple(Backup(f"{n}F", True, n * 1000, first=n * 100, last=n * 100) for n in range(1, 6))
+    assert first_needed(Stanza(LINEAGE, made), wanted) == first
 
 
 def test_the_last_transaction_time_is_parsed_from_pg_waldump() -> None:

@@ -5,9 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from ha.backup.archive_position import ArchiveTerm
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.completeness import assess
 from ha.backup.parallel_push import WINDOW, unbroken_end
 from ha.backup.pgbackrest import PgBackRest
 from ha.backup.tests.test_archiving import LINEAGE, Primary, opened
@@ -188,10 +186,3 @@ def test_segments_are_looked_up_in_each_of_their_folders(settings, monkeypatch):
     tool = PgBackRest(settings)
     monkeypatch.setattr(tool, "names", lambda stanza, within: there[within])
     assert tool.stored(Stanza(LINEAGE), wanted) == wanted[:3]
-
-
-def test_a_running_upload_is_not_reported_as_a_gap():
-    backups = (Backup("x", True, 1000, first=1, last=1), Backup("y", True, 2000, first=2, last=2))
-    listed, term = [Segment(n, 1) for n in (1, 2, 3, 5)], ArchiveTerm(Epoch(0), 1, (), 0)
-    found = assess(Stanza(LINEAGE, backups), listed, term, up_to=3)
-    assert (found.first, found.has_gap) == (1000, False)

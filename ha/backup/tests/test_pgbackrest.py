@@ -124,7 +124,9 @@ class Archive(PgBackRest):
         names = {
             f"{Segment(n, 2).name}-{'0' * 40}.zst": {"type": "file", "time": 1000 + n} for n in range(1, 61)
         }
-        return json.dumps({".": {"type": "path"}, "00000002.history": {"type": "file", "time": 1}, **names})
+        folder = Segment(1, 2).name[:16]
+        top = {"00000002.history": {"type": "file", "time": 1}, folder: {"type": "path"}}
+        return json.dumps({".": {"type": "path"}, **(names if words[-1].endswith(folder) else top)})
 
     def _dump(self, path: str, kind: str) -> str:
         segment = segment_named(path.rpartition("/")[2].partition("-")[0])
