@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import logging
 import shutil
+import signal
 from collections.abc import Callable
 
 from ha.base.atomic_file import sync_folder
-from ha.base.process import run
+from ha.base.process import KILLED_S, await_exit, run, send
 from ha.postgres.cloning.clone import STALLED_S
 from ha.postgres.config import alter_system, derived_parameters
 from ha.postgres.data_directory import Volume
 from ha.postgres.data_removal import move_data
+from ha.postgres.running_server import postmaster_in
 
 __all__ = ["WorkFolder"]
 
@@ -41,6 +43,10 @@ class WorkFolder:
 
     def remove(self) -> None:
         """Remove the folder. Table files that PGDATA shares with it stay, because they are hard links."""
+        # The server that `pg_upgrade --check` starts on the empty new data outlives a killed pg_upgrade.
+        if (pid := postmaster_in(self.new)) is not None:
+            send(pid, signal.SIGQUIT)
+            await_exit([pid], KILLED_S)
         self._volume.drop_upgrade(self.beat)
 
     def copy_configuration(self) -> None:

@@ -3,7 +3,9 @@
 import pytest
 
 from ha.postgres.data_directory import Volume
+from ha.postgres.running_server import postmaster_in
 from ha.postgres.version import major_of
+from ha.tests.local_postgres import local_postgres
 from ha.upgrade.work_folder import WorkFolder
 
 
@@ -63,3 +65,14 @@ def test_alter_system_settings_reach_the_new_data(work):
     (work.pgdata / "postgresql.auto.conf").write_text("work_mem = '8MB'\n")
     work.copy_configuration()
     assert (work.new / "postgresql.auto.conf").read_text() == "work_mem = '8MB'\n"
+
+
+def test_only_a_server_that_a_check_has_left_is_stopped(new_database) -> None:
+    with local_postgres(new_database) as server:
+        work = WorkFolder(Volume(server.folder), lambda: None)
+        (server.folder / "data").rename(work.pgdata)
+        work.create()
+        assert postmaster_in(work.pgdata)
+        work.pgdata.rename(work.new)
+        work.remove()
+        assert not work.root.exists()
