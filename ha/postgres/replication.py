@@ -442,13 +442,17 @@ def ensure_slot(connection: psycopg2.extensions.connection, slot: str) -> None:
 
 
 def ensure_slots(connection: psycopg2.extensions.connection, settings: Settings, epoch: Epoch) -> None:
-    """Drop the agents' other slots, and create this epoch's slot for every peer. Users' slots stay."""
+    """Drop the agents' other slots, and create this epoch's slot for every peer.
+
+    Users' slots stay. So do this epoch's slots of non-voting instances, which a primary has after a restart.
+    """
     wanted = [slot_name(peer, epoch) for peer in settings.peers]
+    non_voting = [slot_name(one, epoch) for one in settings.possible if one not in settings.members]
     with connection.cursor() as cursor:
         cursor.execute(
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots"
             " WHERE NOT active AND slot_type = 'physical' AND slot_name ~ %s AND slot_name <> ALL(%s)",
-            (f"^{OWN_SLOT}$", wanted),
+            (f"^{OWN_SLOT}$", wanted + non_voting),
         )
     for slot in wanted:
         ensure_slot(connection, slot)

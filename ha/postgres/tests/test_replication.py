@@ -187,6 +187,18 @@ def test_only_the_agents_slots_of_earlier_epochs_are_dropped(
             assert found == {"node_1000_epoch_5", "node_1002_epoch_5", "receivewal", "node_of_mine"}
 
 
+def test_a_primary_that_starts_again_in_its_epoch_keeps_the_slots_of_read_replicas(
+    settings: Settings, new_database: Callable[[Path], None]
+) -> None:
+    """Without its slot, a read replica receives no WAL, and is cloned after a minute."""
+    with local_postgres(new_database) as server, closing(server.connect()) as session:
+        for name in ("node_1005_epoch_3", "node_1005_epoch_5"):
+            server.query("SELECT pg_create_physical_replication_slot(%s, true)", values=(name,))
+        ensure_slots(session, settings, Epoch(5))
+        found = server.query("SELECT slot_name::text FROM pg_replication_slots WHERE slot_name ~ '1005'")
+        assert found == [("node_1005_epoch_5",)]
+
+
 def test_a_recreated_slot_still_retains_its_wal(new_database: Callable[[Path], None]) -> None:
     """If the slot lost its WAL, the standby would need a new clone when it returns."""
     with local_postgres(new_database) as server, closing(server.connect()) as session:
