@@ -316,7 +316,7 @@ def test_a_large_volume_keeps_unarchived_wal_until_few_gigabytes_are_left(primar
     primary.tool.is_away = True
     space = {"free_bytes": free_gb << 30, "size_bytes": 1000 << 30}
     primary.status = replace(primary.status, lsn=37 * SEGMENT_BYTES, **space)
-    assert (primary.kept == "wal_keep_size = '256MB'", primary.archiving.broken) == (broken, broken)
+    assert ("768MB" in primary.kept, primary.archiving.broken) == (not broken, broken)
 
 
 def test_a_new_primary_does_not_report_the_archive_of_its_earlier_data(primary):
