@@ -26,8 +26,8 @@ __all__ = [
 
 LEVELS = ("read", "write")
 ACCESS, GRANTS, CONFINED = "access", "grants", "confined"
-"""The kinds of item: the role `part` is a member of a database's group; the groups have their privileges; a role has or
-had `access`, and so never gets all databases by default.
+"""The kinds of item: the role `part` is a member of a database's group; the groups have their privileges; the settings
+name or have named a role's databases in some way, so that it never gets all of them by default.
 """
 MAX_NAME = 63
 
@@ -70,21 +70,22 @@ def _is_dropped(database: str, level: str, seen: Catalog) -> bool:
 
 
 def confined(declared: Declared, seen: Catalog) -> tuple[Declared, dict[str, str]]:
-    """Return the settings without the databases that a role would gain by losing its last `access`, and messages."""
+    """Return the settings without the databases that a role would gain by no longer naming any, and messages."""
     roles, messages = dict(declared.roles), {}
     for name, role in declared.roles.items():
-        if role.names_no_database and _had_access(role.twin_of or name, seen):
+        if role.names_no_database and _is_confined(role.twin_of or name, seen):
             kept = tuple(one for one in role.databases if Item("user", one, name) in seen.applied)
             roles[name] = replace(role, databases=kept)
             if others := [one for one in role.databases if one not in kept]:
                 messages[f"databases of {name}"] = (
-                    f"role {name}: removing its `access` does not open {others[0]} to it; list its databases in "
+                    f"role {name}: it no longer names a database or a group, which does not open {others[0]} to it; "
+                    "list its databases in "
                     f"roles.{role.twin_of or name}.databases, or write `none` as its access"
                 )
     return replace(declared, roles=roles), messages
 
 
-def _had_access(role: str, seen: Catalog) -> bool:
+def _is_confined(role: str, seen: Catalog) -> bool:
     # Release 0.14.0 recorded only the memberships.
     is_member = any((item.kind, item.part) == (ACCESS, role) for item in seen.applied)
     return is_member or Item(CONFINED, role) in seen.applied
@@ -123,15 +124,12 @@ def _creation(database: str, role: str) -> Change:
 
 
 def _confinements(declared: Declared, seen: Catalog) -> Iterator[Change]:
-    """Yield the records of the roles that have `access`. One stays until the role names databases in another way."""
+    """Yield the records of the roles that do not get all databases. A record is never deleted."""
     for name, role in declared.roles.items():
         item = Item(CONFINED, name)
-        # A role without any database has `none` as its access.
-        is_confined = (
-            _had_access(name, seen) if role.names_no_database else bool(role.access or not role.databases)
-        )
-        if name in seen.roles and is_confined != (item in seen.applied):
-            yield Change(item, {} if is_confined else None)
+        is_confined = not role.names_no_database or _is_confined(name, seen)
+        if name in seen.roles and is_confined and seen.before(item) is None:
+            yield Change(item, {})
 
 
 def _membership(item: Item, level: str, seen: Catalog) -> Iterator[Change]:

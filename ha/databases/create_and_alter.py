@@ -20,6 +20,7 @@ from ha.databases.access import GRANTS, access_changes, confined, unrecorded, wi
 from ha.databases.access_rules import Private
 from ha.databases.access_watch import AccessWatch
 from ha.databases.declared import Declared, DeclaredSource
+from ha.databases.deleted_roles import deleted_role_changes, left_behind
 from ha.databases.extensions import create_extension
 from ha.databases.object_grants import ObjectGrants, Wanted
 from ha.databases.pending_statements import (
@@ -68,7 +69,7 @@ SELECT (SELECT json_object_agg(rolname, json_build_array(oid::bigint, rolpasswor
                 CASE WHEN rolcreaterole THEN 'CREATEROLE' END], NULL),
             (SELECT min(pg_get_userbyid(member)::text) FROM pg_auth_members m WHERE roleid = r.oid AND {BY_CREATOR}),
             EXISTS (SELECT FROM pg_db_role_setting WHERE (setdatabase, setrole) = (0, r.oid)
-                AND '{ADOPT}=' || rolname = ANY (setconfig))))
+                AND '{ADOPT}=' || rolname = ANY (setconfig)), rolreplication))
         FROM pg_authid r),
        (SELECT json_object_agg(datname, json_build_array(oid::bigint, pg_get_userbyid(datdba),
             coalesce(to_jsonb(d) ->> 'datlocale', datcollate), d.xmin::text))
@@ -234,6 +235,7 @@ class Databases:
             ours, our_passwords, foreign = adoptable(declared, passwords, seen)
             allowed, not_opened = confined(ours, seen)
             steps = [*due(allowed, our_passwords, seen, restoring), *attribute_changes(ours, seen)]
+            steps += deleted_role_changes(declared, seen)
             access = access_changes(ours, seen, moving, self._watch.stale)
             steps += [step for step in access if _may_run(step, restoring)]
             self._settled = None if steps or restoring else (declared, passwords, seen, moving)
@@ -248,9 +250,8 @@ class Databases:
             for note in notes
             if Item(GRANTS, name) in seen.applied
         }
-        self._problems.now(
-            refused(ours, seen) | foreign | leftovers(ours, seen) | not_opened | left_out | failures
-        )
+        kept = leftovers(ours, seen) | left_behind(declared, seen)
+        self._problems.now(refused(ours, seen) | foreign | kept | not_opened | left_out | failures)
 
     def _restoring(self, missing: Collection[Item]) -> set[Item]:
         now = time.monotonic()

@@ -27,7 +27,9 @@ __all__ = [
     "Statement",
     "due",
     "lost",
+    "memberships",
     "refused",
+    "twin",
 ]
 
 LOCALE = "en_US.UTF-8"
@@ -49,7 +51,7 @@ class Item(NamedTuple):
 
     The kinds for a role are `role`, `password`, `member` (of the group `part`) and `twin` (its sessions act as another
     role). The kinds for a database are `database`, `closed` (to PUBLIC), `user` (the role `part` may connect) and
-    `extension` (named `part`); access.py and role_attributes.py have more.
+    `extension` (named `part`); access.py, role_attributes.py and deleted_roles.py have more.
     """
 
     kind: str
@@ -59,7 +61,7 @@ class Item(NamedTuple):
     @property
     def is_of_role(self) -> bool:
         """Whether the item belongs to a role; else it belongs to a database."""
-        return self.kind in ("role", "password", "member", "twin", "confined", "attribute")
+        return self.kind in ("role", "password", "member", "twin", "confined", "attribute", "declared")
 
     def __str__(self) -> str:
         whole = "role" if self.is_of_role else "database"
@@ -80,6 +82,7 @@ class RoleFacts:
     attributes: Collection[str] = ()
     creator: str | None = None
     is_approved: bool = False
+    replicates: bool = False
 
 
 @dataclass(frozen=True)
@@ -160,8 +163,8 @@ def due(
         if Item("role", name) not in restoring:
             steps += _role(name, role, seen)
             steps += _password(name, passwords.get(name, ""), seen) if role.login else _no_login(name, seen)
-            steps += _memberships(name, role, declared, seen)
-            steps += _twin(name, role, seen)
+            steps += memberships(name, role, declared, seen)
+            steps += twin(name, role, seen)
     for name, database in declared.databases.items():
         if Item("database", name) not in restoring and database.owner in seen.roles:
             users = [user for user, role in declared.roles.items() if name in role.databases]
@@ -229,7 +232,7 @@ def _password(name: str, password: str, seen: Catalog) -> Iterator[Change]:
         yield Change(item, {}, password=password)
 
 
-def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Iterator[Change]:
+def memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Iterator[Change]:
     """Yield the grants and revokes of memberships. A membership that was granted manually is never revoked."""
     there = seen.roles.get(name)
     if there is None:
@@ -250,7 +253,7 @@ def _memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> It
         yield Change(item, None, (Statement("REVOKE {} FROM {}", (item.part, name)),) if is_ours else ())
 
 
-def _twin(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
+def twin(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
     """Yield the change that makes a role's sessions act as another role, which then owns what they create."""
     item, there = Item("twin", name), seen.roles.get(name)
     before, spec = seen.before(item), {"of": role.twin_of} if role.twin_of else None

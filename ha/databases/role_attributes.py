@@ -12,7 +12,7 @@ from dataclasses import replace
 from ha.databases.declared import Declared
 from ha.databases.pending_statements import CLOSE, Catalog, Change, Item, Statement
 
-__all__ = ["ADOPT", "adoptable", "attribute_changes", "leftovers"]
+__all__ = ["ADOPT", "adoptable", "attribute_changes", "leftovers", "withdrawals"]
 
 ATTRIBUTE, CREATED = "attribute", "created"
 """The kinds of item: a role has or had the attribute `part`; a database that it created is closed to PUBLIC."""
@@ -98,12 +98,7 @@ def attribute_changes(declared: Declared, seen: Catalog) -> Iterator[Change]:
                 yield Change(item, OFF)
             elif is_wanted and before == OFF:
                 yield Change(item, ON, (Statement(f"ALTER ROLE {{}} {attribute}", (name,)),))
-            elif not is_wanted and before == ON:
-                holders = _holders(attribute, seen) & _with_created({name}, seen) - _entitled(
-                    attribute, declared
-                )
-                statements = (Statement(f"ALTER ROLE {{}} NO{attribute}", (one,)) for one in sorted(holders))
-                yield Change(item, OFF, tuple(statements))
+        yield from withdrawals(name, role.attributes, declared, seen)
     creators = _with_created(_entitled(CREATEDB, declared), seen)
     for name, there in seen.databases.items():
         item = Item(CREATED, name)
@@ -112,6 +107,16 @@ def attribute_changes(declared: Declared, seen: Catalog) -> Iterator[Change]:
     for item in seen.applied:
         if item.kind == CREATED and item.name not in seen.databases:
             yield Change(item, None)
+
+
+def withdrawals(name: str, wanted: Collection[str], declared: Declared, seen: Catalog) -> Iterator[Change]:
+    """Yield the changes that take the attributes which are no longer wanted from a role, and from those it created."""
+    for attribute in ATTRIBUTES:
+        item = Item(ATTRIBUTE, name, attribute)
+        if attribute not in wanted and seen.before(item) == ON:
+            holders = _holders(attribute, seen) & _with_created({name}, seen) - _entitled(attribute, declared)
+            statements = (Statement(f"ALTER ROLE {{}} NO{attribute}", (one,)) for one in sorted(holders))
+            yield Change(item, OFF, tuple(statements))
 
 
 def leftovers(declared: Declared, seen: Catalog) -> dict[str, str]:

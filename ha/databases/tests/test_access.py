@@ -395,7 +395,7 @@ def test_removing_the_last_access_opens_no_database(shop: World) -> None:
     assert connects() == []
     for _ in range(2):
         assert connects(report=everywhere, other=everywhere) == ["other"]
-        assert "role report: removing its `access` does not open copy" in shop.databases.problems[0]
+        assert "role report: it no longer names a database or a group" in shop.databases.problems[0]
     assert connects(report=Role(databases=("copy",))) == ["report"]
     assert shop.databases.problems == ()
 
