@@ -37,9 +37,10 @@ SELECT DISTINCT host(client_addr) FROM pg_stat_activity
 WHERE usename IN ('monitor', 'monitor.twin') AND application_name = 'pool-agent' AND client_addr IS NOT NULL
 """
 OLDEST = """
-SELECT coalesce(extract(epoch FROM max(clock_timestamp() - xact_start)), 0)::float
-FROM pg_stat_activity WHERE pid = ANY (%s::int[])
+SELECT coalesce(extract(epoch FROM max(clock_timestamp() - coalesce(xact_start, state_change))), 0)::float
+FROM pg_stat_activity WHERE pid = ANY (%s::int[]) AND state <> 'idle'
 """
+"""An aborted transaction has no xact_start, but keeps the poolers from pausing until its client rolls back."""
 
 
 class PgBouncerPause:

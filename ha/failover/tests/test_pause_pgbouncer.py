@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection
+from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Any, cast
 
+import psycopg2
 import pytest
 
 from ha.base.settings import Pooled, Settings
 from ha.failover import pause_pgbouncer
-from ha.failover.pause_pgbouncer import GIVE_UP_S, LONGEST_S, POOLS, PgBouncerPause
+from ha.failover.pause_pgbouncer import GIVE_UP_S, LONGEST_S, OLDEST, POOLS, PgBouncerPause
 
 
 class Pools(PgBouncerPause):
@@ -80,3 +82,14 @@ def test_a_primary_that_was_deposed_meanwhile_requests_no_pause(
     pools.leads = False
     with pools.paused():
         assert (pools.requested, pools.now) == ([], 0.0)
+
+
+@pytest.mark.parametrize(
+    ("statement", "counts"), [("BEGIN", True), ("BEGIN; SELECT 1/0", True), ("SELECT 1", False)]
+)
+def test_an_aborted_transaction_has_an_age_like_an_open_one(postgres, statement, counts):
+    with closing(postgres.connect()) as forgotten:
+        with suppress(psycopg2.DataError):
+            forgotten.cursor().execute(statement)
+        [(age_s,)] = postgres.query(OLDEST, values=([forgotten.info.backend_pid],))
+    assert (age_s > 0) is counts
