@@ -1,6 +1,7 @@
 """`kube-flask psql`, `sessions` and `report` on a healthy installation."""
 
 import base64
+import re
 import secrets
 import stat
 from collections.abc import Iterator
@@ -148,7 +149,8 @@ def test_a_report_has_no_password_key_or_token(
         "versions/kubernetes.txt": "Server Version",
     }
     assert [path for path, text in expected.items() if text not in files[path]] == []
-    assert "status/events.txt" in files
+    # Only a log may be missing, because a Job's pod can be deleted at any time.
+    assert re.findall(r"(?m)^- (?!logs/).*", files["README.txt"]) == []
 
 
 @pytest.mark.full

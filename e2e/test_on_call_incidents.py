@@ -191,9 +191,12 @@ def test_the_commands_work_without_a_primary(
 
     refusal = on_call.run("psql", code=1).stderr
     measured("psql", refusal)
-    assert "there is no primary\n" in refusal
+    assert re.match(r"there is no primary\n|no primary has answered\n", refusal)
     advised = [*shlex.split(refusal.rpartition("try: ")[2]), "--", "-Atc", "SELECT pg_is_in_recovery()"]
     assert subprocess.check_output(advised, stdin=subprocess.DEVNULL, cwd=on_call.folder, text=True) == "t\n"
-    assert re.match(r"(?s)There is no primary\..*\(standby\): \d+ of", on_call.run("sessions").stdout)
+    assert re.match(
+        r"(?s)(There is no primary|No primary has answered)\..*\(standby\): \d+ of",
+        on_call.run("sessions").stdout,
+    )
     on_call.run("report", "--out=down.tar.gz")
     assert "no instance is primary" in unpacked(on_call.folder / "down.tar.gz")["status/ha-status.txt"]

@@ -10,7 +10,7 @@ from cluster.oncall.pods import Pod
 from cluster.oncall.superuser import Login, query
 from cluster.shell import StepFailed
 
-__all__ = ["EPOCH", "Instance", "choose", "current_primary", "probe", "probe_all", "role_of"]
+__all__ = ["EPOCH", "Instance", "choose", "current_primary", "no_primary", "probe", "probe_all", "role_of"]
 
 OTHERS_S = 5.0
 """Once the wanted instance has answered, the others get this long, because their node may be down."""
@@ -113,6 +113,11 @@ def role_of(instance: Instance, instances: Sequence[Instance]) -> str:
     )
 
 
+def no_primary(instances: Sequence[Instance]) -> str:
+    """Say that no primary was found. An instance that has not answered may still be a healthy primary."""
+    return "no primary has answered" if any(one.error for one in instances) else "there is no primary"
+
+
 def choose(
     instances: Sequence[Instance], name: str | None, invocation: Invocation, command: Sequence[str]
 ) -> Instance:
@@ -130,7 +135,7 @@ def choose(
     roles = "".join(f"\n  {one.name}: {role_of(one, instances)}" for one in instances)
     answering = sorted((one for one in instances if not one.error), key=lambda one: not one.is_standby)
     advice = invocation.command(*command, "--instance", answering[0].name) if answering else status
-    raise StepFailed(f"there is no primary{roles}", advice)
+    raise StepFailed(no_primary(instances) + roles, advice)
 
 
 def _namespace_option(invocation: Invocation) -> tuple[str, ...]:

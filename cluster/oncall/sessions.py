@@ -13,7 +13,7 @@ from typing import Any
 from cluster.oncall import command_line, end_session, session_summary, session_tables
 from cluster.oncall.activity import Activity, Session, read_activity, with_origins
 from cluster.oncall.command_line import Invocation, note
-from cluster.oncall.instances import Instance, choose, current_primary, probe_all, role_of
+from cluster.oncall.instances import Instance, choose, current_primary, no_primary, probe_all, role_of
 from cluster.oncall.plain_text import printable
 from cluster.oncall.pods import Pod, list_pods
 from cluster.oncall.pooler_clients import Pooler, read_poolers
@@ -106,7 +106,7 @@ def _show(invocation: Invocation, args: argparse.Namespace) -> int:
         }
         print(json.dumps(document, indent=2))
         return 0 if activities else 1
-    paragraphs = [[] if primary else ["There is no primary."]]
+    paragraphs = [[] if primary else [f"{no_primary(instances).capitalize()}."]]
     for name, one in found.items():
         if isinstance(one, Activity):
             paragraphs.append([*session_tables.instance_lines(one, role_of(one.instance, instances))])

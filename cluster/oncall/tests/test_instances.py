@@ -61,10 +61,11 @@ def test_the_current_primary(facts, expected):
         (
             (DOWN, standby(3)),
             None,
-            "no primary\n  postgres-0: not available",
+            "no primary has answered\n  postgres-0: not available",
             "psql --context a --instance postgres-1",
         ),
-        ((DOWN, DOWN), None, "no primary", "status --context a"),
+        ((standby(3),), None, "there is no primary", "psql --context a --instance postgres-0"),
+        ((DOWN, DOWN), None, "no primary has answered", "status --context a"),
         ((DOWN, primary(3)), "postgres-0", "postgres-0 is not available: no answer", "status --context a"),
         ((primary(3),), "pg", "there is no instance pg; available: postgres-0", ""),
         ((), None, "there is no PostgreSQL pod", "status --context a"),
