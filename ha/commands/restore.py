@@ -89,6 +89,8 @@ def _confirm_target(
         say(_undo_outlook(settings, nodes, undo))
     if why := why_not_confirmed(settings.cluster, prompt):
         raise RestoreRefused(why)
+    # Without a terminal, the typed answer leaves no line break.
+    say("")
     if undo and own and primary:
         undo = _archive_backlog(tool, undo, archive_all)
     return {"lineage": name, "at": str(wanted)}, undo
