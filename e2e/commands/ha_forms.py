@@ -3,7 +3,7 @@
 docs/tests/test_commands.py requires a form for every subcommand, action, option and argument of the parser.
 """
 
-from e2e.commands.judges import EVERYTHING, FOLDERS, RESTART
+from e2e.commands.judges import BACKUPS, EVERYTHING, FOLDERS, RESTART
 from e2e.commands.user import Expected
 
 __all__ = ["IN_A_POOLER_POD", "IN_A_POSTGRESQL_POD", "WRONG_POD"]
@@ -25,7 +25,7 @@ IN_A_POSTGRESQL_POD = {
     "ha reconnect shop": Expected("pooler pod"),
     "ha reconnect nowhere": Expected(exits=(0, 1)),
     "ha secrets export": WRONG_POD,
-    "ha secrets recover": Expected(refusal="ha secrets export", lines=1),
+    "ha secrets recover": Expected("none of the Secrets"),
     "ha unlock": NO_UNLOCK,
     "ha unlock --yes": NO_UNLOCK,
     "ha unlock --yes --without {primary}": NO_UNLOCK,
@@ -52,10 +52,10 @@ IN_A_POSTGRESQL_POD = {
     "ha prove": ENTRY_POINT,
     "ha validate": Expected(refusal="^ha validate: ", lines=1),
     "ha validate 1001 2 3": Expected(refusal="^ha validate: ", lines=1),
-    "ha promote": Expected(refusal="^ha promote: ", lines=1),
+    "ha promote": Expected("^ha promote: ", exits=(0, 1), lines=1),
     "ha follow 1001": Expected("^ha follow: ", exits=(0, 1), lines=1),
-    "ha backup": Expected("ha backup: "),
-    "ha backup --full": Expected("ha backup: "),
+    "ha backup": Expected("ha backup: ", changes=(BACKUPS,)),
+    "ha backup --full": Expected("ha backup: ", changes=(BACKUPS,)),
     "ha backup --wait": Expected(is_slow=True),
     "ha backups": Expected("any time"),
     "ha backups --forget {lineage}": Expected(refusal="was not deleted"),

@@ -165,8 +165,9 @@ class Installation:
         report = self.report()
         if not report.get("healthy"):
             return [report.get("why", "no status")]
-        has_backup = any((node.get("backup") or {}).get("last_full") for node in report["nodes"])
-        return [] if has_backup else ["no backup yet"]
+        backups = [node["backup"] for node in report["nodes"] if node.get("backup")]
+        is_complete = any(one["last_full"] for one in backups) and not any(one["running"] for one in backups)
+        return [] if is_complete else [backups]
 
     def shell(self, pod: str, script: str) -> str:
         """Run a script in a pod and return its output, which is empty if the pod does not run.

@@ -17,10 +17,22 @@ from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE, Writers, write
 from ha.tests.local_postgres import rows
 
-__all__ = ["CONFIGURATION", "DATA", "EVERYTHING", "FOLDERS", "PROCESSES", "RESTART", "Judges", "Ledger"]
+__all__ = [
+    "BACKUPS",
+    "CONFIGURATION",
+    "DATA",
+    "EVERYTHING",
+    "FOLDERS",
+    "PROCESSES",
+    "RESTART",
+    "Judges",
+    "Ledger",
+]
 
 CONFIGURATION, PROCESSES, DATA, FOLDERS = EVERYTHING = "configuration", "processes", "data", "folders"
 """The parts of a fingerprint. A command names those that it is meant to change."""
+BACKUPS = "backups"
+"""Is in no fingerprint, but makes the judges wait, as every change does."""
 RESTART = CONFIGURATION, PROCESSES
 """What a switchover or a rollout changes. Each instance keeps its data directory."""
 FINGERPRINT = r"""

@@ -4,7 +4,9 @@ import json
 import re
 import shlex
 import time
+from contextlib import closing
 
+import psycopg2
 import pytest
 import yaml
 
@@ -14,8 +16,9 @@ from e2e.commands.installation import NAMESPACE, SETTLED_S
 from e2e.commands.judges import CONFIGURATION, EVERYTHING, FOLDERS, RESTART
 from e2e.commands.printed import find, variants
 from e2e.commands.terminal import CTRL_C
+from e2e.commands.user import Expected
 from e2e.support.waiting import eventually
-from ha.tests.local_postgres import free_port
+from ha.tests.local_postgres import free_port, rows
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
 
@@ -45,6 +48,28 @@ def test_clients_reach_the_database(user):
         pod="postgres-0",
         says="dump complete",
     )
+
+
+def test_a_superuser_opens_psql_on_the_primary(user):
+    with user.begin("kube-flask psql") as terminal:
+        terminal.wait_for("postgres=#")
+        terminal.press("SELECT 'in recovery: ' || pg_is_in_recovery();\n")
+        terminal.wait_for("in recovery: false")
+        terminal.press("\\q\n")
+        Expected().check(terminal.finish())
+    user.judge()
+
+
+def test_a_session_is_ended(user):
+    with closing(user.installation.connect(5432)) as session:
+        [(pid,)] = rows(session, "BEGIN; SELECT pg_backend_pid()")
+        with user.begin("kube-flask sessions --end PID", {"PID": str(pid)}) as terminal:
+            terminal.wait_for(r"\[y/N]")
+            terminal.press("y\n")
+            Expected("was terminated").check(terminal.finish())
+        user.judge()
+        with pytest.raises(psycopg2.OperationalError):
+            rows(session, "SELECT 1")
 
 
 def test_a_standby_that_is_promoted_by_hand_follows_again(user):

@@ -66,7 +66,8 @@ def test_commands_that_only_write_files(user):
     user.type("kube-flask settings > docs/reference/settings.md")
     [example, *_] = sections(ROOT / "docs/how-to/cdk8s-library.md")["Use kube-flask in your cdk8s app"]
     write(user, "app/main.py", example.text)
-    user.type("python main.py", inside("app", "python"))
+    # The path stands in for `pip install .`.
+    user.type("python main.py", {"python": f"cd app && PYTHONPATH={ROOT} python"})
     assert list((user.installation.folder / "app" / "dist").glob("*.yaml"))
 
 
