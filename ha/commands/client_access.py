@@ -31,10 +31,12 @@ LIMITS = {
 """The setting that raises each limit."""
 LOG = "run `kubectl logs {name}`"
 MESSAGES: dict[tuple[str, str], str] = {
-    (
-        "",
-        Cause.HANGS,
-    ): f"has not answered a new client within {ANSWER_S:.0f} s: {SESSIONS} and look for locks",
+    ("", Cause.HANGS): f"has not answered a new client within {ANSWER_S:.0f} s: {LOG}",
+    # `kube-flask sessions` needs a login too.
+    ("primary", Cause.HANGS): (
+        f"has not answered a new client within {ANSWER_S:.0f} s, as with a locked catalog or a login storm: "
+        f"{LOG}; `kubectl delete pod {{name}}` ends all its sessions"
+    ),
     ("", Cause.FULL): f"is full and refuses new clients{{usage}}: {SESSIONS}, or raise {{setting}}",
     ("primary", Cause.FULL): (
         f"has reached max_connections and refuses new clients{{usage}}: {SESSIONS}, or raise {{setting}}"
@@ -119,10 +121,10 @@ def access_problems(nodes: Sequence[AgentStatus], pools: Sequence[AgentStatus]) 
     """Return why a new client cannot log in or commit. The statuses are those that `with_checks` returns."""
     agents = [*nodes, *pools]
     failed = [one for one in _verdicts(agents) if one[2].get("cause")]
-    if any(through == "primary" and verdict["cause"] == Cause.FULL for _, through, verdict in failed):
+    if any(through == "primary" and one["cause"] in (Cause.FULL, Cause.HANGS) for _, through, one in failed):
         # The poolers' own logins then fail or wait for the same reason.
         consequences = (Cause.HANGS, Cause.REFUSED)
-        failed = [one for one in failed if one[2]["cause"] not in consequences]
+        failed = [one for one in failed if one[1] == "primary" or one[2]["cause"] not in consequences]
     unchecked = [
         Problem(f"{one['name']} has not reported whether clients can log in ({error}): {LOG.format(**one)}")
         for one in agents

@@ -27,7 +27,14 @@ def problems(primary=None, **poolers):
     ("through", "verdict", "cause", "command", "by_workload"),
     [
         ("primary", FULL, "has reached max_connections and refuses new clients (60 of 60", SESSIONS, True),
-        ("primary", {"cause": "hangs"}, "has not answered a new client within 5 s", SESSIONS, False),
+        (
+            "primary",
+            {"cause": "hangs"},
+            "has not answered a new client within 5 s",
+            "`kubectl logs postgres-0`",
+            False,
+        ),
+        ("pgbouncer", {"cause": "hangs"}, "has not answered a new client within 5 s", LOG, False),
         ("primary", {"cause": "closed"}, "pg_hba.conf", "`kubectl delete pod postgres-0`", False),
         ("primary", {"cause": "read_only", "detail": "ALTER ROLE ALL"}, "ALTER ROLE ALL has", "psql`", True),
         ("pgpool", FULL, "pgpool (port 5432) in pgpool-a is full", SESSIONS, True),
@@ -58,6 +65,11 @@ def test_a_full_primary_explains_the_poolers_failed_logins():
     found = problems(FULL, pgpool={"cause": "refused"}, pgbouncer={"cause": "hangs"})
     assert [(one.by_workload, "max_connections" in one.message) for one in found] == [(True, True)]
     assert len(problems(FULL, pgbouncer={"cause": "down"})) == 2
+
+
+def test_logins_that_hang_on_the_primary_are_reported_once():
+    [problem] = problems({"cause": "hangs"}, pgpool={"cause": "hangs"})
+    assert problem.message.startswith("the primary")
 
 
 READER = {"name": "postgres-reader-0", "state": "streaming", "sync_state": "async", "lag_bytes": 0}
