@@ -1,1 +1,1 @@
-"""`make prove`: produces all evidence for one code hash, and resumes from the files in results/."""
+"""`make prove`: runs the long tests and measurements of a release, and resumes from the files in results/."""
