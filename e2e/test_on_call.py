@@ -13,7 +13,8 @@ import psycopg2
 import pytest
 
 from chaos.targets.kind import KindTarget
-from cluster.oncall import report
+from cluster.oncall import report, superuser
+from cluster.oncall.pods import Pod
 from cluster.oncall.redaction import Redactor
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
@@ -52,6 +53,13 @@ def test_psql_is_interactive_on_a_named_instance_and_leaves_no_history(
         terminal.press("\\q\n")
         assert terminal.finish().code == 0
     assert "psql_history" not in kubectl("exec", standby, "--container=postgres", "--", "ls", "-A")
+
+
+def test_a_superuser_can_log_in_through_a_walsenders_slot(target: KindTarget, kubectl: Kubectl) -> None:
+    """The commands fall back to this when no other slot is free, a state that the agents' own logins keep changing."""
+    pod = Pod(primary(target).name, tuple(kubectl.program))
+    own = "SELECT to_json(backend_type) FROM pg_stat_activity WHERE pid = pg_backend_pid()"
+    assert superuser.query(superuser.Login(pod, as_walsender=True), own)[0] == "walsender"
 
 
 def test_sessions_names_the_real_clients_behind_both_poolers(target: KindTarget, on_call: OnCall) -> None:

@@ -17,6 +17,7 @@ import psycopg2
 SETTINGS = Path("/etc/kube-flask/config/ha.json")
 PROC = Path("/proc")
 ESTABLISHED = "01"
+OWN_NAME = "kube-flask sessions"
 Address = tuple[str, int]
 
 
@@ -59,7 +60,7 @@ def pgpool(settings: dict[str, Any]) -> dict[str, Any]:
 def pgbouncer(port: int) -> dict[str, Any]:
     """Return PgBouncer's clients. A server connection has a client only during a transaction."""
     login: dict[str, Any] = {"host": "/run/pgpool", "port": port, "dbname": "pgbouncer", "user": "pgbouncer"}
-    with closing(psycopg2.connect(**login, connect_timeout=5)) as console:
+    with closing(psycopg2.connect(**login, connect_timeout=5, application_name=OWN_NAME)) as console:
         console.autocommit = True
 
         def show(what: str) -> list[dict[str, Any]]:
@@ -69,7 +70,10 @@ def pgbouncer(port: int) -> dict[str, Any]:
             return [dict(zip(names, row, strict=True)) for row in cursor.fetchall()]
 
         servers, config = show("SERVERS"), {row["key"]: row["value"] for row in show("CONFIG")}
-        rows = [row for row in show("CLIENTS") if row["database"] != "pgbouncer"]
+        # The agent's connection to the console counts against max_client_conn too.
+        rows = [
+            row for row in show("CLIENTS") if (row["addr"], row["application_name"]) != ("unix", OWN_NAME)
+        ]
     clients = {row["ptr"]: (row["addr"], row["port"]) for row in rows}
     return {
         "limit": int(config["max_client_conn"]),
