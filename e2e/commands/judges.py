@@ -24,13 +24,15 @@ __all__ = [
     "EVERYTHING",
     "FOLDERS",
     "PROCESSES",
+    "READER_DATA",
     "RESTART",
     "Judges",
     "Ledger",
 ]
 
-CONFIGURATION, PROCESSES, DATA, FOLDERS = EVERYTHING = "configuration", "processes", "data", "folders"
+EVERYTHING = "configuration", "processes", "data", "reader-data", "folders"
 """The parts of a fingerprint. A command names those that it is meant to change."""
+CONFIGURATION, PROCESSES, DATA, READER_DATA, FOLDERS = EVERYTHING
 BACKUPS = "backups"
 """Is in no fingerprint, but makes the judges wait, as every change does."""
 RESTART = CONFIGURATION, PROCESSES
@@ -48,7 +50,7 @@ echo "processes container $(cut -d' ' -f22 /proc/1/stat)"
 test -d /run/pgpool/gate && echo "processes poolers $(cat /run/pgpool/pgpool.pid | tr -d '\0\n') $(pidof pgbouncer)"
 for folder in /var/lib/postgresql/*/; do test -d "$folder" && echo "folders $folder exists"; done
 if test -d pgdata; then
-  echo "data pgdata $(stat -c '%i %W' pgdata)"
+  echo "$(hostname | grep -o reader-)data pgdata $(stat -c '%i %W' pgdata)"
   postmaster=$(pgrep --oldest --exact postgres)
   echo "processes postmaster $postmaster"
   test /proc/$postmaster/cwd -ef pgdata || echo "misplaced postmaster $(readlink /proc/$postmaster/cwd)"

@@ -13,7 +13,7 @@ import yaml
 from chaos.deadlines import DEADLINES
 from e2e.commands.classes import ORDINARY
 from e2e.commands.installation import NAMESPACE, SETTLED_S
-from e2e.commands.judges import CONFIGURATION, EVERYTHING, FOLDERS, RESTART
+from e2e.commands.judges import CONFIGURATION, EVERYTHING, FOLDERS, READER_DATA, RESTART
 from e2e.commands.printed import find, variants
 from e2e.commands.terminal import CTRL_C
 from e2e.commands.user import Expected
@@ -142,7 +142,8 @@ def test_a_removal_without_the_annotation_keeps_the_data(user):
     user.type_and_go_on("kubectl delete -f dist -l app.kubernetes.io/name!=kube-flask", is_slow=True)
     user.type_and_go_on("kubectl delete -f dist", exits=(1,), says="kube-flask/volumes=delete", is_slow=True)
     eventually(user.installation.pods, lambda pods: not pods, within=SETTLED_S)
-    user.type("kubectl apply --server-side -f dist", changes=RESTART)
+    # A read replica's volume is deleted with its StatefulSet.
+    user.type("kubectl apply --server-side -f dist", changes=(*RESTART, READER_DATA))
 
 
 def test_the_instances_are_scaled_only_to_zero_and_back(user):
@@ -198,7 +199,7 @@ def web(user):
 def test_optional_parts_are_removed(user, web):
     installation = user.installation
     installation.apply(
-        todo={"replicas": 1, "service_type": "ClusterIP"},
+        todo={"service_type": "ClusterIP"},
         monitoring=dict.fromkeys(("exporter", "pod_monitor", "alerts", "dashboard"), True),
         roles={"shop": {"namespaces": [web]}, "shop_2": {"twin_of": "shop"}},
     )
