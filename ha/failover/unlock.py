@@ -26,7 +26,8 @@ def decide_unlock(
     """
     names = ({member.name for member in settings.peers} | statuses.keys()) - {settings.me}
     if unknown := sorted(set(without) - names):
-        return f"--without {unknown[0]}: the other voting instances are {', '.join(sorted(names))}"
+        voting = sorted(name for name in names if not settings.member(name).is_reader)
+        return f"--without {unknown[0]}: the other voting instances are {', '.join(voting)}"
     mine = statuses.get(settings.me)
     if mine is None:
         return f"the agent of {settings.me} does not respond; choose another instance"
