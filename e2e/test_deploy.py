@@ -109,7 +109,9 @@ def kube_flask_deploy(settings: Settings, cwd: Path) -> subprocess.CompletedProc
 def test_kube_flask_deploy_creates_a_missing_object_and_changes_nothing_else(
     settings: Settings, kubectl: Kubectl, tmp_path: Path
 ) -> None:
-    missing = "PodDisruptionBudget/todo"
+    missing, apply = "PodDisruptionBudget/todo", (*APPLY[settings.preset], f"--filename={folder(settings)}")
+    # After another test's `kubectl patch`, the first apply takes the fields back, which changes the object's version.
+    kubectl(*apply)
     before = versions(kubectl, folder(settings))
     kubectl("delete", missing)
     try:
@@ -117,7 +119,7 @@ def test_kube_flask_deploy_creates_a_missing_object_and_changes_nothing_else(
         assert done.returncode == 0, done.stdout + done.stderr
         after = versions(kubectl, tmp_path / "dist")
     finally:
-        kubectl(*APPLY[settings.preset], f"--filename={folder(settings)}")
+        kubectl(*apply)
     assert {name for name in before | after if before.get(name) != after.get(name)} == {missing}
     for expected in (f"create: {missing}", "1 to create, 0 to change, no pod restarts", "Connect to pgpool"):
         assert expected in done.stdout
