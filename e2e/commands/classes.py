@@ -88,11 +88,6 @@ ELSEWHERE = (
         },
     ),
     Elsewhere(
-        "e2e/test_deleted_objects.py",
-        "docs/how-to/operations.md",
-        {"Restore a deleted Secret": '["Restore a deleted Secret"][0]'},
-    ),
-    Elsewhere(
         "e2e/test_disaster_recovery.py",
         "docs/how-to/disaster-recovery.md",
         {"Restore into a new cluster": "operator.type(SECRETS.text)\n    operator.type(APPLY)"},

@@ -13,7 +13,7 @@ from e2e.support.upgraded_deployment import NEW, REMOVE_ATTRIBUTE_VERSIONS
 from e2e.support.version_images import load_newest
 from e2e.support.waiting import eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.upgrade, pytest.mark.only_on("kind")]
+pytestmark = [pytest.mark.full, pytest.mark.major_upgrade, pytest.mark.only_on("kind")]
 
 
 @pytest.fixture(scope="module")

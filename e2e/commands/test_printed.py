@@ -138,6 +138,15 @@ def test_deleted_annotations_and_objects_come_back_with_an_apply(user):
     user.type("kubectl apply --server-side -f dist")
 
 
+def test_a_deleted_secret_is_restored(user):
+    before = user.installation.get("secret/kube-flask-backup")["data"]
+    user.installation.kubectl("delete", "secret/kube-flask-backup")
+    user.type("kubectl … ha secrets export |…", says="secret/kube-flask-backup created")
+    # A failed comparison must not print the passphrase.
+    is_same = user.installation.get("secret/kube-flask-backup")["data"] == before
+    assert is_same
+
+
 def test_a_removal_without_the_annotation_keeps_the_data(user):
     user.type_and_go_on("kubectl delete -f dist -l app.kubernetes.io/name!=kube-flask", is_slow=True)
     user.type_and_go_on("kubectl delete -f dist", exits=(1,), says="kube-flask/volumes=delete", is_slow=True)
