@@ -47,9 +47,9 @@ WATCH_S = 1.0
 POLL_S = 0.01
 MAX_CONNECTIONS = """
 SELECT current_setting('max_connections')::int - greatest(0, current_setting('superuser_reserved_connections')::int
-       + coalesce(current_setting('reserved_connections', true)::int, 0) - 13)
+       + coalesce(current_setting('reserved_connections', true)::int, 0) - 23)
 """
-"""max_connections without the reserved slots beyond the 13 that synth counts."""
+"""max_connections without the reserved slots beyond the default 23, for which the budget leaves room."""
 
 
 class PooledPort:
