@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+import re
 import ssl
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -56,6 +57,7 @@ NO_FAILOVER = (
 )
 NO_POOLER = "no pooler pod was found behind the pgpool Service"
 NO_ENDPOINT = "the Service {service} has no ready pooler pod: run `kubectl describe service {service}`"
+WITHOUT_NAMESPACE = re.compile(r"\bkubectl (?=(?:logs|delete|describe|edit|get) )")
 ENLARGE = "enlarge its volume (kubectl edit pvc data-{name}) or delete data"
 
 
@@ -73,6 +75,12 @@ class Report:
     """Those of `why` that clients or their settings cause, such as a full connection limit."""
     hosts: Mapping[str, str] = field(default_factory=dict)
     """The address of each agent, by name."""
+    namespace: str = ""
+
+    def complete(self, messages: Iterable[str]) -> list[str]:
+        """Return the messages with the namespace in each kubectl command that needs one."""
+        command = f"kubectl -n {self.namespace} " if self.namespace else "kubectl "
+        return [WITHOUT_NAMESPACE.sub(command, message) for message in messages]
 
     @property
     def warnings(self) -> list[str]:
@@ -106,8 +114,9 @@ class Report:
 
     def to_json(self) -> dict[str, Any]:
         """Return the output of `--json`."""
-        document = {"nodes": self.nodes, "pools": self.pools, "healthy": self.healthy, "why": self.why}
-        return {**document, "warnings": self.warnings, "workload": self.workload}
+        document = {"nodes": self.nodes, "pools": self.pools, "healthy": self.healthy}
+        messages = {"why": self.why, "warnings": self.warnings, "workload": self.workload}
+        return {**document, **{key: self.complete(each) for key, each in messages.items()}}
 
 
 def _wanted_members(nodes: Sequence[AgentStatus]) -> int:
@@ -380,10 +389,10 @@ def render(report: Report, cluster: str, console: Console) -> None:
     lines = connections_line(report.nodes), backup_line(report.nodes, time.time()), site.line(report.nodes)
     for line in filter(None, lines):
         console.print(line, highlight=False, markup=False)
-    for message in report.why:
+    for message in report.complete(report.why):
         # A message may contain a command, which line breaks would ruin.
         console.print(f"✗ {message}", style="red", highlight=False, markup=False, soft_wrap=True)
-    for message in (one for one in report.warnings if one not in report.why):
+    for message in report.complete(one for one in report.warnings if one not in report.why):
         console.print(f"! {message}", style="yellow", highlight=False, markup=False, soft_wrap=True)
     if report.healthy and site.phase(report.nodes) == "standby":
         console.print("✓ healthy: all voting instances replay the archive", style="green")
@@ -436,7 +445,8 @@ def status(settings: Settings, as_json: bool = False) -> int:
     report = with_client_access(settings, collect(settings))
     # The API server's answer replaces what `collect` has inferred from DNS.
     why = (*report.why, *missing.problems())
-    report = replace(report, why=why, services=missing.warnings() or report.services)
+    services = missing.warnings() or report.services
+    report = replace(report, why=why, services=services, namespace=settings.namespace)
     if as_json:
         print(json.dumps(report.to_json(), indent=2))
     else:

@@ -261,3 +261,16 @@ def test_a_command_in_a_warning_stays_on_one_line() -> None:
     message = f"{'a long reason ' * 9}kubectl -n db annotate pod postgres-1 kube-flask/away-"
     blocked = {**NODES[0], "blocks": [{"message": message}]}
     assert f"! {message}" in shown([blocked, *NODES[1:]], [pool()]).splitlines()
+
+
+def test_printed_kubectl_commands_name_the_namespace() -> None:
+    why = ("run `kubectl logs a`; `kubectl delete pod a`", "kubectl edit pvc b", "kubectl -n db exec c")
+    report, out = Report((), (), why, namespace="db"), io.StringIO()
+    expected = [
+        "run `kubectl -n db logs a`; `kubectl -n db delete pod a`",
+        "kubectl -n db edit pvc b",
+        why[2],
+    ]
+    render(report, "c", Console(file=out, width=140))
+    assert report.to_json()["why"] == expected
+    assert out.getvalue().splitlines()[-3:] == [f"✗ {one}" for one in expected]
