@@ -176,6 +176,9 @@ LEFT_OUT = {
         "kube-flask chaos run … --repeats 20 --share 0.5",
         "kube-flask chaos soak --share 0.5",
     ),
+    "It refuses to run while tests use the cluster. They run the same experiment in their own process.": (
+        "kube-flask chaos run pod-lost",
+    ),
     "It needs minikube.": ("minikube ip",),
     "It needs OpenShift's security context constraints.": ("kubectl -n pg create rolebinding nonroot …",),
     "It needs Argo CD's API server, and the tests run only its controller.": ("argocd app terminate-op …",),

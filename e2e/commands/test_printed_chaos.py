@@ -1,4 +1,4 @@
-"""The manual's two examples of `kube-flask chaos` pass. Their own checkers are the judges."""
+"""The manual's example of `kube-flask chaos` for any PostgreSQL passes. Its own checkers are the judges."""
 
 import os
 import shutil
@@ -12,7 +12,6 @@ from e2e.commands.printed import find
 from e2e.commands.terminal import Terminal
 from e2e.commands.user import Expected
 from e2e.support.documented import TIMEOUT_S, CommandRunner
-from e2e.support.platform import wait_healthy
 from ha.tests.local_postgres import BINARIES, free_port
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
@@ -36,11 +35,6 @@ class Tester:
 @pytest.fixture
 def user(tmp_path):
     return Tester(tmp_path)
-
-
-def test_an_experiment_on_the_cluster_of_up(user, target):
-    user.type("kube-flask chaos run pod-lost")
-    wait_healthy(target)
 
 
 def test_a_restart_of_any_postgresql(user, new_database):
