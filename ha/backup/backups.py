@@ -215,9 +215,10 @@ class Backups:
 
     def _expire(self, term: ArchiveTerm, listing: Completeness) -> Completeness:
         """Delete the expired backups and their WAL, and return the new listing. A failure holds up no backup."""
-        if time.monotonic() < self._expire_at or not full_backups_to_keep(
-            listing.stored, self._needed(listing)
-        ):
+        # pgBackRest takes a backup from its list before it deletes the files, so the list does not show a failure.
+        is_retry = bool(self._expiry_error)
+        is_due = is_retry or full_backups_to_keep(listing.stored, self._needed(listing))
+        if time.monotonic() < self._expire_at or not is_due:
             return listing
         tool, lineage = self.archiving.tool, self.archiving.lineage
         self._expire_at, self._expiry_error = time.monotonic() + READ_EVERY_S, ""
@@ -225,9 +226,9 @@ class Backups:
             # Only a backup whose WAL this very read has listed may take the place of older ones.
             needed = self._needed(listing)
             listing = self._read(term, also=needed)
-            if self._needed(listing) == needed and (
-                count := full_backups_to_keep(tool.stanza(lineage).backups, needed)
-            ):
+            stored = tool.full_backups(lineage)
+            count = full_backups_to_keep(stored, needed) if self._needed(listing) == needed else None
+            if count := count or (len(stored) if is_retry else None):
                 log.info("decision expire backups: keeping the last %d full ones of %s", count, lineage)
                 self._run_while_primary(term, tool.expire(lineage, count))
                 listing = self._read(term)

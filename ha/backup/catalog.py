@@ -248,11 +248,11 @@ def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
 def first_needed(stanza: Stanza, wanted: RecoveryPoint | None) -> int:
     """Return the first segment that a restore of this target can need; 0 if that may be any.
 
-    A restore falls back to older backups if one is unusable, but not by more than FALLBACKS full ones.
+    A restore falls back to older backups if one is unusable, but not by more than FALLBACKS intact full ones.
     """
     if wanted is None or wanted.name:
         return 0
-    full = (one for one in stanza.backups if one.full)
+    full = (one for one in stanza.backups if one.full and not one.damaged)
     earlier = sorted(one.first for one in full if wanted.at is None or one.ended <= wanted.at.timestamp())
     return earlier[-FALLBACKS - 1] if len(earlier) > FALLBACKS else 0
 

@@ -355,6 +355,16 @@ class PgBackRest:
         """Return the stanza of this lineage, or an empty one where there is none."""
         return stanza_of(lineage, self.stanzas())
 
+    def full_backups(self, lineage: str) -> list[Backup]:
+        """Return the full backups that `expire` counts.
+
+        It also counts one that was interrupted after its manifest was written, which `info` does not show.
+        """
+        listed, folder = [one for one in self.stanza(lineage).backups if one.full], f"backup/{lineage}"
+        others = {name for name in self._list(folder) if name.endswith("F")} - {one.label for one in listed}
+        unlisted = (name for name in others if "backup.manifest" in self._list(f"{folder}/{name}"))
+        return [*listed, *(Backup(name, full=True, ended=0) for name in unlisted)]
+
     def histories(self) -> list[History]:
         """Return all lineages, each with the time of its last archived WAL or, without any, of its beginning."""
         found = []
@@ -495,9 +505,10 @@ class PgBackRest:
 
     def names(self, stanza: Stanza, *, within: str = "") -> dict[str, dict[str, float]]:
         """List the stanza's archive, or the folder `within` it, by relative paths."""
-        listed: dict[str, dict[str, float]] = json.loads(
-            self._run("--output=json", "repo-ls", _archive(stanza) + within)
-        )
+        return self._list(_archive(stanza) + within)
+
+    def _list(self, folder: str) -> dict[str, dict[str, float]]:
+        listed: dict[str, dict[str, float]] = json.loads(self._run("--output=json", "repo-ls", folder))
         return listed
 
     def _some_commit(

@@ -62,6 +62,7 @@ class Primary:
         """The segments that the archive lacks, or has only from another history."""
         self.other: list[str] = []
         monkeypatch.setattr(archiving.tool, "names", self.listing)
+        monkeypatch.setattr(archiving.tool, "_list", lambda _: {})
         monkeypatch.setattr(world.postgres, "query", lambda *_, **__: [(None,)])
         monkeypatch.setattr(tested, "run_copy", self.copy)
 
@@ -385,6 +386,19 @@ def test_a_failed_expiry_is_reported_and_holds_up_no_backup(primary, monkeypatch
     monkeypatch.setattr(primary, "expire", fail)
     primary.backups.tick()
     assert seen(primary) == (1, "old backups cannot be deleted: ERROR: [103]: away")
+
+
+def test_an_expiry_that_failed_halfway_is_finished(primary, world, monkeypatch):
+    """pgBackRest takes the backups from its list before it deletes their files and WAL."""
+    primary.there, expire = aged(22, 15, 0), primary.expire
+    monkeypatch.setattr(primary, "expire", lambda count: fail(expire(count)))
+    primary.backups.tick()
+    assert primary.backups.status["error"]
+    monkeypatch.setattr(primary, "expire", expire)
+    for _ in range(2):
+        world.sleep(tested.READ_EVERY_S + 1)
+        primary.backups.tick()
+    assert (primary.calls, primary.backups.status["error"]) == (["keep 2", "keep 2"], "")
 
 
 def test_an_incremental_backup_is_made_while_full_ones_fail(primary, world):

@@ -216,6 +216,11 @@ def test_from_which_segment_a_restore_lists_the_archive(wanted, first):
     assert first_needed(Stanza(LINEAGE, made), wanted) == first
 
 
+def test_a_restore_lists_the_wal_of_intact_backups_however_many_newer_ones_are_damaged():
+    made = (Backup(f"{n}F", True, n * 1000, damaged=n > 4, first=n * 100, last=n * 100) for n in range(1, 9))
+    assert first_needed(Stanza(LINEAGE, tuple(made)), RecoveryPoint()) == 200
+
+
 def test_the_last_transaction_time_is_parsed_from_pg_waldump() -> None:
     dump = """
 rmgr: Transaction len (rec/tot):     34/    34, tx:        741, lsn: 0/040000A0, prev 0/04000060, desc: COMMIT 2026-12-20 13:18:19.474940 UTC

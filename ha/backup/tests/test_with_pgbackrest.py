@@ -101,3 +101,19 @@ def test_expiry_deletes_exactly_what_is_older_than_the_needed_backup(repository)
     [span] = tool.spans(stanza, RecoveryPoint())
     assert stanza.backups == span.backups == made[2:]
     assert span.wal[0].number == made[2].first
+
+
+def test_expiry_counts_a_full_backup_that_was_interrupted_before_it_was_listed(repository, tmp_path):
+    tool, back_up = repository
+    back_up("full")
+    back_up("full")
+    needed = tool.stanza(LINEAGE).backups[1]
+    lists = {file: file.read_bytes() for file in (tmp_path / "store").rglob("backup.info*")}
+    back_up("full")
+    for file, content in lists.items():
+        file.write_bytes(content)
+    assert len(tool.stanza(LINEAGE).backups) == 2
+    run(tool.expire(LINEAGE, full_backups_to_keep(tool.full_backups(LINEAGE), needed)), timeout_s=120)
+    # pgBackRest has listed the third backup, which must not take the place of the needed one.
+    kept, _ = tool.stanza(LINEAGE).backups
+    assert kept == needed
