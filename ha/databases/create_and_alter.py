@@ -89,9 +89,7 @@ UPDATE kube_flask.applied SET said = 'null' WHERE kind IN ('role', 'attribute') 
 """
 """A role that the dump has only altered keeps its record, which shows that no ordinary role has created it."""
 FORGET = "DELETE FROM kube_flask.applied WHERE kind = %(kind)s AND name = %(name)s AND part = %(part)s"
-MOVED = """
-SELECT jsonb_object_keys(state -> 'databases') FROM kube_flask.move WHERE state ->> 'phase' IN ('switched', 'stopped')
-"""
+MOVE = "SELECT state ->> 'phase', state -> 'databases' FROM kube_flask.move"
 UNFINISHED = """
 SELECT jsonb_object_keys(state -> 'databases') FROM kube_flask.move
 WHERE state ->> 'phase' NOT IN ('switched', 'stopped')
@@ -371,12 +369,21 @@ def _may_run(step: Change, restoring: Collection[Item]) -> bool:
 
 
 def _moving(session: Session, declared: Declared) -> set[str]:
-    """Return the databases whose move has not been switched or stopped yet."""
-    if declared.moving:
+    """Return the databases whose move has not been switched or stopped yet.
+
+    The settings also list a database that was declared after the copy began, but that one does not move.
+    """
+    listed, phase, begun = set(declared.moving), "checking", set[str]()
+    if listed:
         with session.cursor() as cursor, suppress(psycopg2.errors.UndefinedTable):
-            cursor.execute(MOVED)
-            return set(declared.moving) - {name for (name,) in cursor.fetchall()}
-    return set(declared.moving)
+            cursor.execute(MOVE)
+            if row := cursor.fetchone():
+                phase, begun = row[0], set(row[1])
+    if phase in ("copying", "following", "switching"):
+        return listed & begun
+    if phase == "switched":
+        return set() if listed & begun else listed
+    return listed - begun if phase == "stopped" else listed
 
 
 def _abandoned(session: Session, declared: Declared) -> dict[str, str]:

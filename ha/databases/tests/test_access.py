@@ -526,6 +526,25 @@ def test_a_moving_database_has_no_such_privileges_until_the_switch(shop: World) 
     assert allowed(shop, "old") == READS
 
 
+@pytest.mark.parametrize(
+    ("phase", "moved", "is_granted"),
+    [
+        ("following", "blog", True),
+        ("switched", "blog", True),
+        ("checking", "blog", False),
+        ("stopped", "blog", False),
+        ("switched", "of_an_earlier_move", False),
+    ],
+)
+def test_a_database_that_is_declared_too_late_to_move_gets_its_privileges(shop, phase, moved, is_granted):
+    with closing(shop.postgres.connect("repmgr")) as session:
+        home = Session(session)
+        state.load(home)
+        state.save(home, state.State("move", {moved: moved}, phase))
+    shop.follow(replace(declared("read"), moving=("blog", "shop")))
+    assert (allowed(shop, "old") == READS) == is_granted
+
+
 def test_long_names_of_databases_get_different_groups() -> None:
     names = {group_name("a" * 57 + last, "write") for last in "bc"}
     assert [len(name) for name in names] == [63, 63]
