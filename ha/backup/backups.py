@@ -209,6 +209,9 @@ class Backups:
         """Return the type of the backup to make now, or None."""
         broken, full_fails = self.archiving.broken or listing.has_gap, self._unfinished == "full"
         kind = due(self._schedule, listing.stanza, time.time(), broken=broken, full_fails=full_fails)
+        if kind == "incr" and self._asked == "full" and isinstance(self._outcome, str):
+            # The request has been answered with an error, and its retries must not hold up the schedule.
+            self._asked = ""
         # A due full backup outranks a request, because an incremental backup needs a full one as its base.
         kind = self._asked if self._asked and kind != "full" else kind
         return "full" if kind and not listing.has_base else kind

@@ -15,8 +15,13 @@ DAY_S = 86400
 
 
 def oldest_needed(complete: Iterable[Backup], keep_d: int, now: float) -> Backup | None:
-    """Return the newest complete full backup that is at least `keep_d` days old. Everything before it has expired."""
-    old_enough = (one for one in complete if one.full and one.ended <= now - keep_d * DAY_S)
+    """Return the newest complete full backup that is at least `keep_d` days old. Everything before it has expired.
+
+    The last full backup without corrupt pages never expires, because a repair needs it.
+    """
+    full = [one for one in complete if one.full]
+    last_intact = max((one.ended for one in full if not one.damaged), default=now)
+    old_enough = (one for one in full if one.ended <= min(now - keep_d * DAY_S, last_intact))
     return max(old_enough, key=lambda one: one.label, default=None)
 
 

@@ -415,3 +415,21 @@ def test_no_incremental_backup_is_based_on_an_unusable_full_one(primary):
     primary.there, primary.missing = aged(3, 2), {2}
     primary.backups.run_once()
     assert [one.split()[1] for one in primary.calls] == ["--type=full"]
+
+
+def test_a_requested_full_backup_that_keeps_failing_gives_way_to_the_schedule(primary, world):
+    primary.there, well, primary.ends = aged(2), primary.ends, fail
+    primary.backups.request("full")
+    primary.backups.tick()
+    primary.ends = well
+    world.sleep(60)
+    primary.backups.tick()
+    assert [one.split()[1] for one in primary.calls] == ["--type=incr"]
+    assert primary.backups.status["request"]["state"] == "failed"
+
+
+@pytest.mark.parametrize(("damaged", "kept"), [("34", "234"), ("3", "34"), ("1234", "34")])
+def test_the_last_backup_without_corrupt_pages_does_not_expire(primary, damaged, kept):
+    primary.there = [replace(one, damaged=one.label[0] in damaged) for one in aged(29, 22, 15, 0)]
+    primary.backups.tick()
+    assert [one.label for one in primary.there] == [f"{number}F" for number in kept]
