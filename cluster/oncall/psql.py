@@ -21,7 +21,9 @@ ENVIRONMENT = {
     # In a terminal psql takes its client encoding from the locale, which the image does not set.
     "LC_CTYPE": "C.UTF-8",
 }
-IN_TERMINAL = {"PGOPTIONS": "-c idle_in_transaction_session_timeout=10min -c idle_session_timeout=1h"}
+OPTIONS = "-c search_path=public"
+"""pg_catalog then comes first. A database's owner could otherwise put its own functions and views before it."""
+IN_TERMINAL = "-c idle_in_transaction_session_timeout=10min -c idle_session_timeout=1h"
 """If the laptop disconnects, a psql with a terminal stays in the pod. It must not keep its locks and its slot."""
 
 
@@ -63,7 +65,7 @@ def psql_command(
     """Return the kubectl command that runs psql in the instance's pod."""
     default = "postgres" if instance.has_database_postgres else instance.login.database
     login = replace(instance.login, database=database or default)
-    variables = ENVIRONMENT | (IN_TERMINAL if terminal else {})
+    variables = ENVIRONMENT | {"PGOPTIONS": f"{OPTIONS} {IN_TERMINAL}" if terminal else OPTIONS}
     return login.pod.command(*login.psql(*arguments, **variables), terminal=terminal)
 
 

@@ -62,3 +62,16 @@ def test_psqls_options_without_the_separator_get_a_hint(capsys):
     with pytest.raises(SystemExit):
         main(["-c", "SELECT 1"], "kube-flask psql")
     assert "put psql's own arguments after --" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("terminal", [True, False])
+def test_a_databases_owner_cannot_shadow_the_catalog(server, connect, terminal):
+    name = f"shadowed_{terminal}".lower()
+    server.query(f"CREATE DATABASE {name} OWNER shop STRATEGY file_copy")
+    connect("shop", name).cursor().execute(f"""
+        CREATE FUNCTION public.version() RETURNS text LANGUAGE sql RETURN 'runs as ' || current_user;
+        CREATE TABLE public.items AS SELECT 7 AS id;
+        ALTER DATABASE {name} SET search_path = public, pg_catalog""")
+    query = "-Atc", "SELECT id, version() FROM items"
+    command = psql_command(probe(pod_for(server)), name, query, terminal=terminal)
+    assert subprocess.check_output(command, text=True).startswith("7|PostgreSQL ")
