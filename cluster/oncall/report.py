@@ -59,6 +59,8 @@ def main(arguments: Sequence[str], program: str) -> int:
     )
     add_installation_options(parser)
     args = parser.parse_args(arguments)
+    if args.out == Path("-"):
+        parser.error("--out needs a file name; the archive is not written to standard output")
     return command_line.run("report", args, lambda found: _report(found, args.out))
 
 

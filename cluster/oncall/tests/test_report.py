@@ -78,3 +78,9 @@ def test_nothing_is_begun_after_the_deadline():
         {},
         ["a: skipped after -1 s"],
     )
+
+
+def test_a_dash_does_not_become_a_file_name(capsys):
+    with pytest.raises(SystemExit):
+        report.main(["--out", "-"], "kube-flask report")
+    assert "--out needs a file name" in capsys.readouterr().err
