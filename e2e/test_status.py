@@ -39,7 +39,7 @@ from synth.settings.load import load
 pytestmark = [pytest.mark.status, pytest.mark.only_on("kind")]
 
 LOCKED_OUT, POOLERS, CONNECTIONS = ALERTS = "ClientsLockedOut", "PoolersFull", "ConnectionsAlmostFull"
-SESSIONS = "`kube-flask sessions`"
+SESSIONS = "`kube-flask sessions --namespace "
 HOLD_S = 35
 """Longer than the agents and the kubelet wait before they replace a primary or a pooler that accepts no client."""
 SCRAPE = """

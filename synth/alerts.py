@@ -12,6 +12,7 @@ from synth.settings.monitoring import NAME_LABEL
 __all__ = ["rules"]
 
 METRIC = re.compile(r"\b(kube_flask_\w+)(?:\{([^}]*)\})?")
+COMMAND = re.compile(r"`kube-flask (?:status|sessions|restore --test)(?=`)")
 HOUR_S, DAY_S = 3600, 86400
 NEED_A_PRIMARY = ("NoPrimary", "NoPooler", "ClientsLockedOut", "WritesBlocked", "InstanceDown", "NoBackup")
 """The alerts that a healthy standby site would raise."""
@@ -54,13 +55,15 @@ def _rule(alert: Alert, settings: Settings) -> dict[str, Any]:
     expr = METRIC.sub(lambda metric: f"{metric[1]}{{{', '.join(filter(None, (ours, metric[2])))}}}", expr)
     # Aggregations and absent() drop these labels, and Alertmanager needs them to tell deployments apart.
     labels = {"severity": alert.severity, "namespace": settings.namespace, NAME_LABEL: settings.name}
+    # Without options, `kube-flask status` checks the kind cluster, or the installation of some ./my.yaml.
+    options = f" --namespace {settings.namespace}" + (f" --name {settings.name}" if settings.name else "")
     return {
         "alert": alert.name,
         "expr": expr,
         **({"for": alert.pending} if alert.pending else {}),
         "labels": {name: value for name, value in labels.items() if value},
         "annotations": {
-            "summary": alert.summary,
+            "summary": COMMAND.sub(lambda command: command[0] + options, alert.summary),
             "runbook_url": f"{settings.monitoring.runbook_url}#{alert.name.lower()}",
         },
     }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ha.base.settings import Settings
 
-__all__ = ["all_poolers", "named"]
+__all__ = ["all_poolers", "installation_options", "named"]
 
 
 def named(settings: Settings, base: str) -> str:
@@ -17,3 +17,9 @@ def all_poolers(settings: Settings) -> str:
     """Return the DNS name of all pooler pods, including those that are unready or terminating."""
     service, dot, domain = settings.pools.partition(".")
     return f"{service}-peers{dot}{domain}" if service.endswith("pgpool") else settings.pools
+
+
+def installation_options(settings: Settings) -> str:
+    """Return the options with which a `kube-flask` command selects this installation, each after a space."""
+    given = {"namespace": settings.namespace, "name": named(settings, "").removesuffix("-")}
+    return "".join(f" --{option} {value}" for option, value in given.items() if value)

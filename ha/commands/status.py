@@ -20,7 +20,7 @@ from rich.table import Table
 
 from ha.backup.report import line as backup_line
 from ha.backup.report import warnings as backup_warnings
-from ha.base.names import named
+from ha.base.names import installation_options, named
 from ha.base.settings import MAX_VOTERS, NO_BACKUPS, Backup, Member, Settings
 from ha.commands.client_access import Problem, access_problems, connections_line, limit_warnings, with_checks
 from ha.commands.missing_objects import MissingObjects
@@ -58,6 +58,7 @@ NO_FAILOVER = (
 NO_POOLER = "no pooler pod was found behind the pgpool Service"
 NO_ENDPOINT = "the Service {service} has no ready pooler pod: run `kubectl describe service {service}`"
 WITHOUT_NAMESPACE = re.compile(r"\bkubectl (?=(?:logs|delete|describe|edit|get) )")
+WITHOUT_INSTALLATION = re.compile(r"`kube-flask (?:status|sessions|psql|restore --test)(?=`)")
 ENLARGE = "enlarge its volume (kubectl edit pvc data-{name}) or delete data"
 
 
@@ -76,11 +77,14 @@ class Report:
     hosts: Mapping[str, str] = field(default_factory=dict)
     """The address of each agent, by name."""
     namespace: str = ""
+    options: str = ""
+    """The options with which a `kube-flask` command selects this installation."""
 
     def complete(self, messages: Iterable[str]) -> list[str]:
-        """Return the messages with the namespace in each kubectl command that needs one."""
+        """Return the messages with commands that select this installation."""
         command = f"kubectl -n {self.namespace} " if self.namespace else "kubectl "
-        return [WITHOUT_NAMESPACE.sub(command, message) for message in messages]
+        completed = (WITHOUT_NAMESPACE.sub(command, message) for message in messages)
+        return [WITHOUT_INSTALLATION.sub(lambda found: found[0] + self.options, one) for one in completed]
 
     @property
     def warnings(self) -> list[str]:
@@ -446,7 +450,13 @@ def status(settings: Settings, as_json: bool = False) -> int:
     # The API server's answer replaces what `collect` has inferred from DNS.
     why = (*report.why, *missing.problems())
     services = missing.warnings() or report.services
-    report = replace(report, why=why, services=services, namespace=settings.namespace)
+    report = replace(
+        report,
+        why=why,
+        services=services,
+        namespace=settings.namespace,
+        options=installation_options(settings),
+    )
     if as_json:
         print(json.dumps(report.to_json(), indent=2))
     else:

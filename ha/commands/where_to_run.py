@@ -5,6 +5,7 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Sequence
 
+from ha.base.names import installation_options
 from ha.base.pod_guard import EntryPoint, Kind, Pod, WrongPod
 from ha.base.settings import Settings
 
@@ -20,7 +21,7 @@ def _backups(pod: Pod) -> str:
 
 
 def _restore_test(pod: Pod) -> str:
-    where = f" --namespace {pod.settings.namespace}" if pod.settings and pod.settings.namespace else ""
+    where = installation_options(pod.settings) if pod.settings else ""
     return f"to start a restore test, run `kube-flask restore --test{where}`"
 
 

@@ -127,3 +127,10 @@ def test_the_dashboards_of_deployments_do_not_replace_each_other():
 def test_invalid_labels_are_refused(sets, message):
     with pytest.raises(UsageError, match=message):
         load(sets=sets)
+
+
+def test_the_commands_in_alerts_select_the_installation():
+    rules = alerts.rules(load(sets=["name=shop", "namespace=web", "backup.kind=volume"]))
+    commands = re.findall(r"`kube-flask [^`]*`", json.dumps(rules))
+    assert commands
+    assert [one for one in commands if not one.endswith(" --namespace web --name shop`")] == []

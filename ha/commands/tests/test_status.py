@@ -6,11 +6,13 @@ import io
 import json
 from collections.abc import Iterator
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from rich.console import Console
 
+from ha.base.names import installation_options
 from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import GROUPS
 from ha.commands.status import Report, collect, decisions, find_problems, render, status
@@ -274,3 +276,13 @@ def test_printed_kubectl_commands_name_the_namespace() -> None:
     render(report, "c", Console(file=out, width=140))
     assert report.to_json()["why"] == expected
     assert out.getvalue().splitlines()[-3:] == [f"✗ {one}" for one in expected]
+
+
+@pytest.mark.parametrize(("pools", "name"), [("pgpool.db.svc", ""), ("shop-pgpool.db.svc", " --name shop")])
+def test_printed_kube_flask_commands_select_the_installation(pools: str, name: str) -> None:
+    options = installation_options(SimpleNamespace(namespace="db", pools=pools))
+    why = ("run `kube-flask sessions`, or raise it", "run `kube-flask restore --test`")
+    assert Report((), (), why, options=options).to_json()["why"] == [
+        f"run `kube-flask sessions --namespace db{name}`, or raise it",
+        f"run `kube-flask restore --test --namespace db{name}`",
+    ]
