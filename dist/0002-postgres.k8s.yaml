@@ -561,7 +561,7 @@ spec:
           name: run
         - emptyDir:
             medium: Memory
-            sizeLimit: 64Mi
+            sizeLimit: 160Mi
           name: tmp
         - emptyDir:
             medium: Memory

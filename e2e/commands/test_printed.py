@@ -103,6 +103,8 @@ def test_a_table_and_a_database_are_restored_beside_the_live_data(user):
     at = installation.write_orders()
     installation.sql(installation.primary(), "DROP TABLE orders", "shop")
     user.type("kube-flask restore --table shop.orders …", {TIME: at}, says="The table is now", is_slow=True)
+    # The search for a restore point must leave space in /tmp for the agent.
+    installation.shell(installation.primary(), "echo in use > /tmp/other")
     point = {"before-the-migration": installation.restore_point}
     user.type("kube-flask restore --database shop …", point, says="The database is now", is_slow=True)
 

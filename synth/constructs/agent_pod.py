@@ -13,7 +13,7 @@ from synth.constructs.pod import CONFIG_DIR, HOSTS, POD_NAME, SECRETS_DIR, conta
 from synth.constructs.probes import agent_probes
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
 from synth.constructs.tls_volume import tls_mounts, tls_volumes
-from synth.constructs.volumes import config_volume, empty_dir, mount, secret_volume, tmp_volume
+from synth.constructs.volumes import TMP_SIZE, config_volume, empty_dir, mount, secret_volume, tmp_volume
 from synth.settings import Pods, Resources, Settings
 
 __all__ = ["agent_pod", "writable_hosts_file"]
@@ -34,6 +34,7 @@ def agent_pod(
     unready_after_s: int,
     pods: Pods,
     name: str = "",
+    tmp_size: str = TMP_SIZE,
     data: Sequence[k8s.VolumeMount] = (),
     extra: Sequence[k8s.Volume] = (),
     lifecycle: k8s.Lifecycle | None = None,
@@ -74,7 +75,7 @@ def agent_pod(
         # In a pooler pod this volume is on disk, not in memory. The agent caches passwords in it, so that it can start
         # after a node reboot while the API server is still down.
         empty_dir("run", "16Mi", memory=component != "pgpool"),
-        tmp_volume(),
+        tmp_volume(tmp_size),
         empty_dir("shm", shm_size),
         *tls_volumes(settings),
         *extra,

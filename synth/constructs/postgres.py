@@ -19,7 +19,7 @@ from synth.constructs.rbac import add_agent_service_account
 from synth.constructs.restore_test import add_restore_test
 from synth.constructs.scheduling import anti_affinity, zone_spread
 from synth.constructs.stateful_set import add_stateful_set, volume_claim_template
-from synth.constructs.volumes import mount
+from synth.constructs.volumes import INSTANCE_TMP_SIZE, mount
 from synth.settings import Pods, Resources, Settings
 from synth.settings.ports import PORTS
 from synth.settings.prune_protection import APPLIED_FIRST, confirmed_pruning
@@ -108,6 +108,7 @@ def _stateful_set(
             optional_keys=(*todo.keys(settings), *rotation_keys.keys()),
             ports=PORTS,
             run="/run/postgresql",
+            tmp_size=INSTANCE_TMP_SIZE,
             shm_size=_shm_size(resources.memory_limit),
             unready_after_s=UNREADY_AFTER_S,
             name=name,

@@ -9,7 +9,19 @@ from cdk8s_plus_33 import k8s
 from synth.constructs.values import quantity
 from synth.settings import Settings
 
-__all__ = ["config_volume", "empty_dir", "mount", "secret_volume", "tmp_volume"]
+__all__ = [
+    "INSTANCE_TMP_SIZE",
+    "TMP_SIZE",
+    "config_volume",
+    "empty_dir",
+    "mount",
+    "secret_volume",
+    "tmp_volume",
+]
+
+TMP_SIZE = "64Mi"
+INSTANCE_TMP_SIZE = "160Mi"
+"""A search for a restore point reads four WAL segments at once. This fits two searches and the agent's own segment."""
 
 
 def mount(volume: str, path: str, *, read_only: bool = False) -> k8s.VolumeMount:
@@ -26,12 +38,12 @@ def empty_dir(name: str, size: str, *, memory: bool = True) -> k8s.Volume:
     return k8s.Volume(name=name, empty_dir=source)
 
 
-def tmp_volume() -> k8s.Volume:
+def tmp_volume(size: str = TMP_SIZE) -> k8s.Volume:
     """Return the volume for /tmp. It is in memory, so that a large file fails to write instead of evicting the pod.
 
     It must fit the 16 MB WAL segment that ha/backup/pgbackrest.py fetches to determine a backup's age.
     """
-    return empty_dir("tmp", "64Mi")
+    return empty_dir("tmp", size)
 
 
 def config_volume(config_map: str) -> k8s.Volume:

@@ -9,7 +9,9 @@ from typing import Any
 
 import pytest
 
+from ha.backup.pgbackrest import READERS
 from ha.pods.absent_instances import AWAY
+from ha.postgres.wal.wal_names import SEGMENT_BYTES
 from synth.settings.quantity import cpu_cores, memory_bytes, memory_mb
 from synth.tests.platform import Doc, Platform, Pod, config, synthesized
 
@@ -134,10 +136,13 @@ def test_a_large_file_in_tmp_cannot_evict_the_pod(platform: Platform) -> None:
     # The kubelet evicts a pod whose disk-backed emptyDir exceeds its limit. A memory-backed one cannot exceed it.
     for pod in platform.pods:
         (empty_dir,) = (volume["emptyDir"] for volume in pod.spec["volumes"] if volume["name"] == "tmp")
-        assert empty_dir == {"medium": "Memory", "sizeLimit": "64Mi"}
+        assert empty_dir["medium"] == "Memory"
+        size = memory_bytes(empty_dir["sizeLimit"])
+        if pod.name.startswith("postgres"):
+            assert size > (2 * READERS + 1) * SEGMENT_BYTES, "the search for a restore point would fill /tmp"
         (mount,) = (one for one in pod.container["volumeMounts"] if one["name"] == "tmp")
         assert mount["mountPath"] == "/tmp"
-        assert memory_mb(pod.container["resources"]["limits"]["memory"]) >= 2 * 64
+        assert memory_bytes(pod.container["resources"]["limits"]["memory"]) >= 2 * size
 
 
 def test_no_emptydir_can_evict_a_postgres_pod(platform: Platform) -> None:
