@@ -148,16 +148,24 @@ def fill(target: KindTarget, endpoint: Endpoint, sessions: ExitStack, refusal: s
 
 
 @contextmanager
-def kept_full(target: KindTarget, endpoints: list[Endpoint]) -> Iterator[None]:
-    """Take every slot that becomes free, as an application with a leak does."""
-    stop = threading.Event()
+def kept_full(target: KindTarget, endpoints: list[Endpoint], wanted: int = 1000) -> Iterator[None]:
+    """Keep trying to hold this many sessions at each endpoint, as an application with too large a pool does."""
+    stop, held = threading.Event(), {endpoint: [] for endpoint in endpoints}
+
+    def is_open(session: psycopg2.extensions.connection) -> bool:
+        with suppress(psycopg2.Error):
+            session.poll()
+            return True
+        return False
 
     def leak() -> None:
-        with ExitStack() as sessions:
-            while not stop.wait(0.2):
-                for endpoint in endpoints:
+        with ExitStack() as stack:
+            while not stop.wait(0.5):
+                for endpoint, sessions in held.items():
+                    sessions[:] = filter(is_open, sessions)
                     with suppress(psycopg2.OperationalError):
-                        connect(target, endpoint, sessions, 1000)
+                        while len(sessions) < wanted:
+                            sessions += connect(target, endpoint, stack, 1)
 
     thread = threading.Thread(target=leak)
     thread.start()
@@ -299,9 +307,13 @@ def test_a_switchover_works_while_all_limits_are_full(
     with ExitStack() as sessions:
         for endpoint in pgpool_endpoints(target):
             fill(target, endpoint, sessions, "too many clients")
-        fill(target, direct(target), sessions, "slots are reserved")
+        for endpoint in target.access.clients.addresses.direct.values():
+            fill(target, endpoint, sessions, "slots are reserved")
         assert operator.report()["workload"]
-        switch_over(target, kubectl)
+        new = switch_over(target, kubectl)
+        # The full standby needs more sessions of the agents as a primary. So does pgpool, to attach the old primary.
+        report = eventually(operator.report, lambda seen: seen["why"] == seen["workload"], within=60)
+        assert [f"{new.name} has reached max_connections" in one for one in report["why"]] == [True]
 
 
 @pytest.mark.full
@@ -309,12 +321,12 @@ def test_deploy_raises_max_connections_while_clients_keep_it_full(
     target: KindTarget, settings: Settings, operator: Operator, tmp_path: Path
 ) -> None:
     [(before,)] = query(target, direct(target), "limit", "SHOW max_connections")
-    raised = int(before) + 10
+    raised = int(before) + 60
     with_more = replace(
         settings, synth=(*settings.synth, f"--set=postgres.parameters.max_connections={raised}")
     )
     try:
-        with kept_full(target, list(target.access.clients.addresses.direct.values())):
+        with kept_full(target, list(target.access.clients.addresses.direct.values()), int(before)):
             eventually(operator.report, lambda report: report["workload"], within=DEADLINES.healthy)
             done = kube_flask_deploy(with_more, tmp_path)
             assert done.returncode == 0, done.stdout + done.stderr
