@@ -15,6 +15,8 @@ NO_FAILOVER = (
     "postgres.nodes is 1, so there is no failover: every restart is downtime, and only a backup survives the loss of "
     "the volume; use 3 in production"
 )
+DEFAULT_RESERVED = 20
+"""The agents' default of reserved_connections. Lower values stay valid, because earlier releases needed only 10."""
 
 
 def sizing_notes(settings: Settings, given: Mapping[str, SourcedValue]) -> list[str]:
@@ -88,6 +90,14 @@ def _connections(settings: Settings, given: Mapping[str, SourcedValue]) -> Itera
             f"full PgBouncer pools need {sessions} connections ({pool.replicas} pods x {databases} databases x "
             f"{pool.pooled_sessions}), but max_connections is {limit}; databases that are busy at once get fewer "
             "than pgpool.pooled_sessions"
+        )
+    reserved = parameters.integer_value(
+        settings.postgres.parameters, "reserved_connections", DEFAULT_RESERVED
+    )
+    if reserved < DEFAULT_RESERVED:
+        yield (
+            f"reserved_connections is {reserved}, but the promotion of a standby that clients have filled needs the "
+            f"default of {DEFAULT_RESERVED}; remove it from postgres.parameters"
         )
     for name, role in settings.roles.items():
         if role.connections > limit:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from ha.base.settings import Secrets
@@ -11,7 +13,7 @@ from synth.settings import Settings, derive, parameters
 from synth.settings.derived_parameters import of_pod, of_volume
 from synth.settings.load import UsageError, load
 from synth.settings.presets import PRESETS
-from synth.settings.sizing_notes import sizing_notes
+from synth.settings.sizing_notes import DEFAULT_RESERVED, sizing_notes
 from synth.tests.platform import ha_json
 
 LARGE = ("postgres.resources.cpu=16", "postgres.resources.memory=64Gi", "storage.size=2Ti")
@@ -184,3 +186,11 @@ def test_packages_of_postgresql_17_and_preloaded_extensions_are_accepted() -> No
     )
     loaded = (f"{P}shared_preload_libraries=pg_cron", f"{P}cron.database_name=shop")
     assert len(load(sets=[*CRON, *loaded, f"postgres.packages={packages}"]).postgres.packages) == 5
+
+
+@pytest.mark.parametrize(("reserved", "notes"), [(10, 1), (19, 1), (20, 0)])
+def test_fewer_reserved_connections_than_the_default_get_a_note(reserved: int, notes: int) -> None:
+    template = Path(__file__).parents[2] / "ha" / "templates" / "kube-flask.conf.j2"
+    assert f"\nreserved_connections = {DEFAULT_RESERVED}\n" in template.read_text()
+    settings = load(sets=[f"{P}max_connections=900", f"{P}reserved_connections={reserved}"])
+    assert sum("promotion of a standby" in note for note in sizing_notes(settings, {})) == notes
