@@ -13,6 +13,8 @@ __all__ = ["CLIENT", "Activity", "Session", "read_activity", "with_origins"]
 CLIENT = "client backend"
 PLATFORM_ROLES = ("repmgr", "repmgr.twin", "monitor", "monitor.twin")
 PLATFORM_PREFIX = "kube_flask."
+OPERATORS_PROGRAMS = ("psql", "pg_dump", "pg_dumpall", "pg_restore", "pgbench", "reindexdb", "vacuumdb")
+"""What an operator runs in an instance's pod. Replication, failover and backups need none of them."""
 # The query does not shorten any text, because a session in a database with another encoding has invalid UTF-8.
 ACTIVITY = """
 SELECT json_build_object(
@@ -70,7 +72,7 @@ class Session:
             return False
         if self.role in PLATFORM_ROLES or self.role.startswith(PLATFORM_PREFIX):
             return True
-        return self.address is None and self.application != "psql"
+        return self.address is None and self.application not in OPERATORS_PROGRAMS
 
 
 @dataclass(frozen=True)

@@ -131,6 +131,7 @@ def test_blockers(blocked_by, expected):
         ({"role": "kube_flask.loader.move", "application": "psql"}, True),
         ({"role": "monitor", "application": OPERATOR, "address": "10.0.0.1"}, True),
         ({"role": "postgres", "application": "psql"}, False),
+        ({"role": "postgres", "application": "pg_dump"}, False),
         ({"role": "kube_flask.agent", "application": OPERATOR}, False),
         ({"role": "postgres", "application": "ha", "address": "10.0.0.1"}, False),
         ({"role": "shop", "application": "pool-agent", "address": "10.0.0.1"}, False),
