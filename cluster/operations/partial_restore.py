@@ -26,7 +26,16 @@ from cluster.signals import interrupted_by_signals, signals_deferred, signals_ig
 from cluster.steps import duration
 from cluster.waiting import attempts
 
-__all__ = ["LIFETIME_S", "START_S", "TEMPLATE", "PartialRestore", "next_steps", "scratch_job", "why_pending"]
+__all__ = [
+    "LIFETIME_S",
+    "START_S",
+    "TEMPLATE",
+    "PartialRestore",
+    "job_labels",
+    "next_steps",
+    "scratch_job",
+    "why_pending",
+]
 
 HELPER = "ha.commands.partial_restore"
 PYTHON = "/opt/kube-flask/bin/python3"
@@ -39,6 +48,12 @@ MB = 1 << 20
 INTERRUPTED = 130
 
 
+def job_labels(template: Mapping[str, Any]) -> dict[str, str]:
+    """Return a pod template's labels without the one by which Argo CD would claim the Job, and then prune it."""
+    labels = template["metadata"]["labels"]
+    return {name: value for name, value in labels.items() if name != "app.kubernetes.io/instance"}
+
+
 def scratch_job(cron_job: Mapping[str, Any], name: str) -> dict[str, Any]:
     """Return a Job with the restore test's pod, which only waits for `kubectl exec`."""
     template = copy.deepcopy(cron_job["spec"]["jobTemplate"]["spec"]["template"])
@@ -48,7 +63,7 @@ def scratch_job(cron_job: Mapping[str, Any], name: str) -> dict[str, Any]:
     return {
         "apiVersion": "batch/v1",
         "kind": "Job",
-        "metadata": {"name": name, "labels": template["metadata"]["labels"]},
+        "metadata": {"name": name, "labels": job_labels(template)},
         "spec": {**limits, "template": template},
     }
 

@@ -16,7 +16,7 @@ from typing import Any, Literal
 from rich.console import Console
 
 from cluster.operations.installation import Installation
-from cluster.operations.partial_restore import LIFETIME_S, START_S, TEMPLATE, why_pending
+from cluster.operations.partial_restore import LIFETIME_S, START_S, TEMPLATE, job_labels, why_pending
 from cluster.operations.pods import Pods
 from cluster.shell import Shell, StepFailed
 from cluster.signals import interrupted_by_signals, signals_ignored
@@ -53,7 +53,7 @@ def job_from(cron_job: Mapping[str, Any], name: str) -> dict[str, Any]:
     return {
         "apiVersion": "batch/v1",
         "kind": "Job",
-        "metadata": {"name": name, "labels": spec["template"]["metadata"]["labels"]},
+        "metadata": {"name": name, "labels": job_labels(spec["template"])},
         "spec": {**spec, "backoffLimit": 0, "ttlSecondsAfterFinished": KEPT_S},
     }
 

@@ -9,8 +9,9 @@ import pytest
 from rich.console import Console
 
 from cluster.operations.installation import Installation
-from cluster.operations.partial_restore import PartialRestore, next_steps
+from cluster.operations.partial_restore import PartialRestore, next_steps, scratch_job
 from cluster.operations.restore_names import names
+from cluster.operations.restore_test import job_from
 from cluster.shell import StepFailed
 
 NOW = datetime(2026, 12, 20, 14, 2, 59, tzinfo=UTC)
@@ -136,3 +137,12 @@ def test_the_verdict_and_the_sql_come_from_the_pod(differences, says):
     assert lines[2].startswith("Next: ")
     assert lines[3].endswith("place: BEGIN; COMMIT;")
     assert lines[-1] == "Caution: mind"
+
+
+@pytest.mark.parametrize("job_of", [scratch_job, job_from])
+def test_only_the_pod_of_a_commands_job_has_the_label_that_argo_cd_tracks(job_of):
+    labels = {"app.kubernetes.io/name": "restore-test", "app.kubernetes.io/instance": "shop"}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [{}]}}
+    job = job_of({"spec": {"jobTemplate": {"spec": {"template": template}}}}, "a")
+    assert job["metadata"]["labels"] == {"app.kubernetes.io/name": "restore-test"}
+    assert job["spec"]["template"]["metadata"]["labels"] == labels
