@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
+    app.kubernetes.io/version: 0.16.0
   name: create-secret
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
+    app.kubernetes.io/version: 0.16.0
   name: create-secret
   namespace: kube-flask
 rules:
@@ -103,7 +103,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
+    app.kubernetes.io/version: 0.16.0
   name: create-secret
   namespace: kube-flask
 roleRef:
@@ -126,7 +126,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
+    app.kubernetes.io/version: 0.16.0
   name: create-secret
   namespace: kube-flask
 data:
@@ -607,8 +607,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
-  name: create-secret-037738a05c
+    app.kubernetes.io/version: 0.16.0
+  name: create-secret-85d1f6520c
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -650,7 +650,7 @@ spec:
             - read-token
             - repmgr-password
             - todo-password
-          image: kube-flask/todo:0.15.0
+          image: kube-flask/todo:0.16.0
           imagePullPolicy: Never
           name: create-secret
           resources:
@@ -717,7 +717,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
+    app.kubernetes.io/version: 0.16.0
   name: certificates
   namespace: kube-flask
 ---
@@ -732,7 +732,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
+    app.kubernetes.io/version: 0.16.0
   name: certificates
   namespace: kube-flask
 rules:
@@ -766,8 +766,8 @@ rules:
   - apiGroups:
       - batch
     resourceNames:
-      - certificates-bdb469b7a7
-      - certificates-00fdd6572b
+      - certificates-b0df99255c
+      - certificates-be1c8c9a71
     resources:
       - jobs
     verbs:
@@ -785,7 +785,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
+    app.kubernetes.io/version: 0.16.0
   name: certificates
   namespace: kube-flask
 roleRef:
@@ -808,8 +808,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
-  name: certificates-bdb469b7a7
+    app.kubernetes.io/version: 0.16.0
+  name: certificates-b0df99255c
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -871,7 +871,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['batch.kubernetes.io/job-name']
-          image: kube-flask/postgres:0.15.0
+          image: kube-flask/postgres:0.16.0
           imagePullPolicy: Never
           name: certificates
           resources:
@@ -931,8 +931,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
-  name: certificates-00fdd6572b
+    app.kubernetes.io/version: 0.16.0
+  name: certificates-be1c8c9a71
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -994,7 +994,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['batch.kubernetes.io/job-name']
-          image: kube-flask/postgres:0.15.0
+          image: kube-flask/postgres:0.16.0
           imagePullPolicy: Never
           name: certificates
           resources:
@@ -1054,7 +1054,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.15.0
+    app.kubernetes.io/version: 0.16.0
   name: certificates
   namespace: kube-flask
 spec:
@@ -1115,7 +1115,7 @@ spec:
                 - "*.postgres-reader.kube-flask.svc"
                 - "*.postgres-reader.kube-flask"
                 - "*.postgres-reader"
-              image: kube-flask/postgres:0.15.0
+              image: kube-flask/postgres:0.16.0
               imagePullPolicy: Never
               name: certificates
               resources:

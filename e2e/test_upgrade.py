@@ -20,7 +20,16 @@ from e2e.clients.declared import names
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import pod_uids, primary, query, switch_over, wait_healthy, wait_new_primary
-from e2e.support.release import AS_IN_PRODUCTION, COMMIT, FIRST, FOURTH, SECOND, manifests_of, manifests_with
+from e2e.support.release import (
+    AS_IN_PRODUCTION,
+    COMMIT,
+    FIFTH,
+    FIRST,
+    FOURTH,
+    SECOND,
+    manifests_of,
+    manifests_with,
+)
 from e2e.support.waiting import eventually
 
 ROLLOUT_S = 600
@@ -151,6 +160,7 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
     [
         pytest.param(COMMIT, False, id="forward"),
         pytest.param(COMMIT, True, id="back", marks=pytest.mark.full),
+        pytest.param(FIFTH, True, id="fifth-and-back", marks=pytest.mark.full),
         pytest.param(FOURTH, True, id="fourth-and-back", marks=pytest.mark.full),
         pytest.param(FIRST, True, id="first-and-back", marks=pytest.mark.full),
     ],

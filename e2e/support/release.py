@@ -22,6 +22,7 @@ from synth.settings.versions import DEFAULT
 __all__ = [
     "AS_IN_PRODUCTION",
     "COMMIT",
+    "FIFTH",
     "FIRST",
     "FOURTH",
     "SECOND",
@@ -32,8 +33,10 @@ __all__ = [
     "sources_of",
 ]
 
-COMMIT = "a6a7800a04af5d445315654b5610015eb8940df9"
+COMMIT = "d0dc05238e27e9d389817b2629e0801c71527522"
 """The commit of the latest release. A new release changes only this line."""
+FIFTH = "a6a7800a04af5d445315654b5610015eb8940df9"
+"""The commit of the last release that records no owner of a lineage."""
 FOURTH = "036f29d6f55e54c4d8f48c719b4aa8b7c86ece7c"
 """The commit of the last release whose agents have no decider."""
 THIRD = "268db31b3c5e0962ee76a8652a05e94828488bfd"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from e2e.support.release import COMMIT, FOURTH, SECOND, THIRD
+from e2e.support.release import COMMIT, FIFTH, FOURTH, SECOND, THIRD
 from synth.aliases import MODULES, NAMES
 from synth.toolchain import prepare
 
@@ -40,7 +40,7 @@ def declared(tree):
     return []
 
 
-@pytest.mark.parametrize("commit", [COMMIT, FOURTH, THIRD, SECOND], ids=lambda commit: commit[:7])
+@pytest.mark.parametrize("commit", [COMMIT, FIFTH, FOURTH, THIRD, SECOND], ids=lambda commit: commit[:7])
 def test_released_names_can_be_imported(commit):
     prepare()
     missing = [
