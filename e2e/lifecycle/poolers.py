@@ -18,7 +18,8 @@ class _Handler(BaseHTTPRequestHandler):
             "primary": next((name for name, role in roles.items() if role == "primary"), None),
             "backends": [{"name": name, "status": "up", "role": role} for name, role in roles.items()],
         }
-        body = json.dumps(status).encode()
+        # No check of a new login has a result, and so none has failed.
+        body = json.dumps({} if self.path == "/serving" else status).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

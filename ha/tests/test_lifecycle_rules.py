@@ -1,15 +1,19 @@
 """The parts of the life-cycle test (e2e/lifecycle) that need no container: its sequences and its ledger."""
 
 import importlib
+import threading
+from dataclasses import replace
 from itertools import pairwise, product
 from pathlib import Path
 
 import pytest
 
 import ha
+from e2e.lifecycle import poolers
 from e2e.lifecycle.ledger import Ledger, Violation
 from e2e.lifecycle.scaled_down import SHORTER, SMALL_SEGMENTS
 from e2e.lifecycle.sequences import NAMED, PAIRS, VARIANTS, draw, parse, shape_of, shrink, spell
+from ha.commands.client_access import access_problems, with_checks
 
 A, AB, AC = frozenset("a"), frozenset("ab"), frozenset("ac")
 
@@ -95,3 +99,15 @@ def test_what_the_test_scales_down_exists_in_the_product():
         assert constants.keys() <= vars(importlib.import_module(module)).keys()
     for name, text, _ in SMALL_SEGMENTS:
         assert Path(ha.__path__[0], name).read_text().count(text) == 1
+
+
+def test_the_status_finds_no_problem_with_the_stand_in_for_the_poolers(settings, monkeypatch):
+    monkeypatch.setattr(poolers, "GATEWAY", "127.0.0.1")
+    monkeypatch.setattr(poolers, "AGENT_PORT", 0)
+    monkeypatch.setattr(poolers, "neighbours", lambda _: {"postgres-0": ""})
+    monkeypatch.setattr(poolers, "agent_status", lambda _: {"role": "primary"})
+    with poolers.server() as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        settings = replace(settings, agent_port=server.server_port)
+        [pooler] = with_checks(settings, [{"name": "pgpool-0"}], {"pgpool-0": "127.0.0.1"})
+    assert access_problems([], [pooler]) == []
