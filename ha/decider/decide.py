@@ -284,8 +284,13 @@ def fetch_missing_wal(now: Snapshot) -> Action | None:
 
 
 def admit_readers(now: Snapshot) -> Action | None:
-    """Admit clients once this standby streams. Before that, it could show rows that a failover has discarded."""
-    return Step.ADMIT_CLIENTS if now.me.streaming and now.may_admit else None
+    """Admit clients once this standby streams. Before that, it could show rows that a failover has discarded.
+
+    A walreceiver that fails, as without its slot, is also "streaming" for a moment. Only one that works receives WAL
+    beyond the replay position. An idle primary writes a probe record twice a second.
+    """
+    is_receiving = now.me.streaming and now.me.received >= now.me.lsn
+    return Step.ADMIT_CLIENTS if is_receiving and now.may_admit else None
 
 
 def reclone_for_missing_wal(now: Snapshot) -> Action | None:

@@ -27,7 +27,7 @@ def site(world):
 def test_a_deposed_site_admits_no_client(world, site, record, admits):
     site.save(record)
     world.instance.actions.admission.reset({})
-    world.observe(ME)
+    world.observe(replace(ME, received=ME.lsn))
     world.hear("postgres-2", LEADER)
     world.tick()
     assert world.instance.actions.admission.is_open is admits

@@ -281,6 +281,9 @@ def test_a_standby_with_a_full_volume_is_no_candidate(world: World, monkeypatch:
 
 
 def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(world: World) -> None:
+    assert not world.actions.admission.is_open
+    world.observe(replace(ME, received=ME.lsn))
+    world.tick()
     assert world.actions.admission.is_open
     world.others.say["postgres-0"] = NEWER
     world.observe(ALONE)
