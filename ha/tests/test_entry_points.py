@@ -32,9 +32,8 @@ HOLDER = """
 import subprocess, sys
 from ha.base.pod_guard import EntryPoint, Kind, Pod
 EntryPoint("a test", Kind.OTHER, str).enter(Pod(Kind.OTHER, None))
-subprocess.Popen(["cat"], close_fds=False)
-print(flush=True)
-subprocess.call(["cat"])
+# The child reports, because it has the descriptor until its exec is complete.
+subprocess.call(["sh", "-c", "echo; exec cat"], close_fds=False)
 """
 
 
