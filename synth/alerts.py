@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -56,7 +57,7 @@ def _rule(alert: Alert, settings: Settings) -> dict[str, Any]:
     # Aggregations and absent() drop these labels, and Alertmanager needs them to tell deployments apart.
     labels = {"severity": alert.severity, "namespace": settings.namespace, NAME_LABEL: settings.name}
     # Without options, `kube-flask status` checks the kind cluster, or the installation of some ./my.yaml.
-    options = f" --namespace {settings.namespace}" + (f" --name {settings.name}" if settings.name else "")
+    options = f" --namespace {settings.namespace} --name {shlex.quote(settings.name)}"
     return {
         "alert": alert.name,
         "expr": expr,

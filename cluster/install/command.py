@@ -160,7 +160,7 @@ def how_to_connect(platform: Platform, installation: Installation) -> str:
     if name := next(iter(secrets), ""):
         uri = f"$({kubectl} get secret {name} -o 'jsonpath={{.data.uri}}' | base64 -d)"
         lines.append(f'psql:   {kubectl} exec -it {installation.named("postgres-0")} -- psql "{uri}"')
-    which = f" --namespace={installation.namespace}" + (f" --name={platform.name}" if platform.name else "")
+    which = f" --namespace={installation.namespace} --name={shlex.quote(platform.name)}"
     lines.append(f"status: {_command('kube-flask status', installation)}{which}")
     if platform.backup.kind == "none":
         lines.append("There are no backups: set backup.kind.")

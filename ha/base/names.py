@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 from ha.base.settings import Settings
 
 __all__ = ["all_poolers", "installation_options", "named"]
@@ -21,5 +23,6 @@ def all_poolers(settings: Settings) -> str:
 
 def installation_options(settings: Settings) -> str:
     """Return the options with which a `kube-flask` command selects this installation, each after a space."""
-    given = {"namespace": settings.namespace, "name": named(settings, "").removesuffix("-")}
-    return "".join(f" --{option} {value}" for option, value in given.items() if value)
+    namespace = f" --namespace {settings.namespace}" if settings.namespace else ""
+    # Even an empty name is required if the namespace has another installation.
+    return f"{namespace} --name {shlex.quote(named(settings, '').removesuffix('-'))}"

@@ -129,8 +129,9 @@ def test_invalid_labels_are_refused(sets, message):
         load(sets=sets)
 
 
-def test_the_commands_in_alerts_select_the_installation():
-    rules = alerts.rules(load(sets=["name=shop", "namespace=web", "backup.kind=volume"]))
+@pytest.mark.parametrize(("sets", "name"), [(["name=shop"], "shop"), ([], "''")])
+def test_the_commands_in_alerts_select_the_installation(sets, name):
+    rules = alerts.rules(load(sets=[*sets, "namespace=web", "backup.kind=volume"]))
     commands = re.findall(r"`kube-flask [^`]*`", json.dumps(rules))
     assert commands
-    assert [one for one in commands if not one.endswith(" --namespace web --name shop`")] == []
+    assert [one for one in commands if not one.endswith(f" --namespace web --name {name}`")] == []

@@ -278,7 +278,9 @@ def test_printed_kubectl_commands_name_the_namespace() -> None:
     assert out.getvalue().splitlines()[-3:] == [f"✗ {one}" for one in expected]
 
 
-@pytest.mark.parametrize(("pools", "name"), [("pgpool.db.svc", ""), ("shop-pgpool.db.svc", " --name shop")])
+@pytest.mark.parametrize(
+    ("pools", "name"), [("pgpool.db.svc", " --name ''"), ("shop-pgpool.db.svc", " --name shop")]
+)
 def test_printed_kube_flask_commands_select_the_installation(pools: str, name: str) -> None:
     options = installation_options(SimpleNamespace(namespace="db", pools=pools))
     why = ("run `kube-flask sessions`, or raise it", "run `kube-flask restore --test`")
