@@ -62,7 +62,7 @@ class Record:
     """The checkers that found a violation."""
     invalid_because: tuple[str, ...] = ()
     history: str = ""
-    at: str = field(default_factory=lambda: datetime.now(UTC).isoformat(timespec="milliseconds"))
+    at: str = field(default_factory=lambda: datetime.now(UTC).isoformat(timespec="microseconds"))
 
 
 def read(path: Path) -> list[Record]:
