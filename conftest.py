@@ -6,9 +6,10 @@ import fcntl
 import gc
 import os
 import shutil
+import signal
 import subprocess
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -69,6 +70,16 @@ def pytest_runtestloop() -> None:
     # The default starts a collection after every 700 new objects, which slows the tests that parse or search a lot.
     gc.set_threshold(50_000)
     gc.enable()
+
+
+@pytest.fixture
+def default_signals() -> Iterator[None]:
+    """Let SIGINT and SIGHUP act, although a run in the background or under nohup(1) inherits them as ignored."""
+    handlers = {signal.SIGINT: signal.default_int_handler, signal.SIGHUP: signal.SIG_DFL}
+    before = {number: signal.signal(number, handler) for number, handler in handlers.items()}
+    yield
+    for number, handler in before.items():
+        signal.signal(number, handler)
 
 
 @pytest.fixture(scope="session")

@@ -14,6 +14,8 @@ from cluster.operations.restore_names import names
 from cluster.operations.restore_test import job_from
 from cluster.shell import StepFailed
 
+pytestmark = pytest.mark.usefixtures("default_signals")
+
 NOW = datetime(2026, 12, 20, 14, 2, 59, tzinfo=UTC)
 KUBECTL = r"""
 cd "$(dirname "$0")"; echo "$*" >> calls

@@ -14,6 +14,8 @@ from cluster.operations.installation import Installation
 from cluster.operations.restore_test import Progress, RestoreTest, progress_of
 from cluster.shell import StepFailed
 
+pytestmark = pytest.mark.usefixtures("default_signals")
+
 KUBECTL = r"""
 cd "$(dirname "$0")"; echo "$*" >> calls
 case "$*" in

@@ -14,6 +14,8 @@ from ha.commands.status import Report
 from ha.commands.tests.test_unlock import GONE, MINE
 from ha.net.http import Response
 
+pytestmark = pytest.mark.usefixtures("default_signals")
+
 PRIMARY = {"name": "postgres-0", "leads": 3, "backup": {"last": None, "request": {"number": 0, "state": ""}}}
 ALONE = (
     replace(MINE, name="postgres-1").to_json(),

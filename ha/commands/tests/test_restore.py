@@ -26,6 +26,8 @@ from ha.commands.status import Report
 from ha.net.http import Response
 from ha.quorum.record import Lost, Record, memory_to_json
 
+pytestmark = pytest.mark.usefixtures("default_signals")
+
 LINEAGE = "20261218-210405-3f9c"
 MADE = Backup("F", True, 1000, size=500 << 20)
 FREE = 900 << 20
