@@ -23,7 +23,7 @@ from ha.backup.report import backup_status
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
 from ha.commands.backup_wait import wait_for_backup
-from ha.commands.confirm import why_not_confirmed
+from ha.commands.confirm import ask, why_not_confirmed
 from ha.commands.interrupts import INTERRUPTED, interruptible, say
 from ha.commands.status import WIDTH, collect, primary_among
 from ha.net.http import RequestError, call
@@ -134,7 +134,7 @@ def _table(stanza: Stanza, spans: list[Span]) -> Table:
     return table
 
 
-def forget(settings: Settings, lineage: str, prompt: Callable[[str], str] = input) -> int:
+def forget(settings: Settings, lineage: str, prompt: Callable[[str], str] = ask) -> int:
     """Delete the pgBackRest stanza of a former lineage after confirmation. Refuse to delete the current lineage."""
     settings.secrets.require("read_token")
     nodes = collect(settings).nodes

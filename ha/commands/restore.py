@@ -22,7 +22,7 @@ from ha.backup.succession import CURRENT, current, installation_of, newer_data_w
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.commands.backup import reader
-from ha.commands.confirm import why_not_confirmed
+from ha.commands.confirm import ask, why_not_confirmed
 from ha.commands.interrupts import interruptible, say
 from ha.commands.restore_advice import without_instances
 from ha.commands.restore_done import done
@@ -41,7 +41,7 @@ class RestoreRefused(Exception):
     """The restore was refused before anything changed. The message says why."""
 
 
-def restore(settings: Settings, at: str, lineage: str, *, prompt: Callable[[str], str] = input) -> int:
+def restore(settings: Settings, at: str, lineage: str, *, prompt: Callable[[str], str] = ask) -> int:
     """Describe the restore, ask for confirmation and start it. Return 0 if all instances have started it.
 
     Raises SettingsError if a token or the repository's passphrase is missing.

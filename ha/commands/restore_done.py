@@ -9,7 +9,7 @@ from typing import Any
 
 from ha.backup.report import age
 from ha.base.settings import Settings
-from ha.commands.confirm import why_not_confirmed
+from ha.commands.confirm import ask, why_not_confirmed
 from ha.commands.interrupts import INTERRUPTED, interruptible, interrupts_noted, say
 from ha.commands.restore_steps import affected_instances, refused, send_step, set_aside_on
 from ha.commands.status import primary_among
@@ -24,7 +24,7 @@ Listing = Mapping[str, list[dict[str, Any]] | None]
 AGAIN = "run this again when `ha status` is healthy"
 
 
-def done(settings: Settings, prompt: Callable[[str], str] = input) -> int:
+def done(settings: Settings, prompt: Callable[[str], str] = ask) -> int:
     """Delete the set-aside data if the cluster works without it. Return 0 when none is left.
 
     It asks for confirmation only on a terminal, so that scripts need no input.

@@ -9,7 +9,7 @@ from rich.console import Console
 from rich.table import Table
 
 from ha.base.settings import Settings
-from ha.commands.confirm import why_not_confirmed
+from ha.commands.confirm import ask, why_not_confirmed
 from ha.commands.interrupts import INTERRUPTED, interruptible, say
 from ha.commands.restore_advice import compare_with_archive
 from ha.commands.status import WIDTH, AgentStatus, collect
@@ -62,7 +62,7 @@ def risk_warnings(settings: Settings, by: Unlock) -> list[str]:
 
 
 def unlock(
-    settings: Settings, *, yes: bool, prompt: Callable[[str], str] = input, without: Sequence[str] = ()
+    settings: Settings, *, yes: bool, prompt: Callable[[str], str] = ask, without: Sequence[str] = ()
 ) -> int:
     """Show the vote records, warn, confirm and promote. Return 0 on success. Raises SettingsError without tokens."""
     settings.secrets.require("read_token", "peer_token")

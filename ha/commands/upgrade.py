@@ -8,7 +8,7 @@ from typing import Any
 
 from ha.backup.report import backup_status
 from ha.base.settings import Settings
-from ha.commands.confirm import why_not_confirmed
+from ha.commands.confirm import ask, why_not_confirmed
 from ha.commands.interrupts import interruptible, interrupts_noted, say
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
@@ -31,7 +31,7 @@ def upgrade(
     check: bool,
     yes: bool,
     waivers: Mapping[str, bool],
-    prompt: Callable[[str], str] = input,
+    prompt: Callable[[str], str] = ask,
 ) -> int:
     """Return 0 if the check has passed or the upgrade has succeeded. Raises SettingsError if a token is missing.
 
