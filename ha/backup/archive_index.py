@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from ha.backup.archive_position import ArchiveTerm
-from ha.postgres.wal.wal_names import SEGMENTS_PER_LOG, Segment, segment_named, segment_of
+from ha.backup.catalog import folders_among
+from ha.postgres.wal.wal_names import Segment, segment_of
 
 __all__ = ["ArchiveIndex"]
 
@@ -66,11 +67,9 @@ def _own_folders(names: Iterable[str], term: ArchiveTerm, up_to: int) -> Iterato
     ends = [*((one.timeline, segment_of(one.until)) for one in term.before), (term.timeline, up_to + 1)]
     for timeline, end in ends:
         by_timeline[timeline], start = range(start, min(end, up_to + 1)), max(start, end)
-    for name in names:
-        if first := segment_named(f"{name}00000000"):
-            stored = range(first.number, first.number + SEGMENTS_PER_LOG)
-            if numbers := _overlap(stored, by_timeline.get(first.timeline, range(0))):
-                yield name, numbers
+    for name, timeline, stored in folders_among(names):
+        if numbers := _overlap(stored, by_timeline.get(timeline, range(0))):
+            yield name, numbers
 
 
 def _overlap(one: range, other: range) -> range:

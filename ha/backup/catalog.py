@@ -15,7 +15,14 @@ from typing import Any
 from ha.backup.failure import failed
 from ha.backup.installation import Installation, Place, Standing
 from ha.backup.recovery_target import RecoveryPoint, shown
-from ha.postgres.wal.wal_names import Ancestor, Segment, has_diverged, parse_lsn, segment_named
+from ha.postgres.wal.wal_names import (
+    SEGMENTS_PER_LOG,
+    Ancestor,
+    Segment,
+    has_diverged,
+    parse_lsn,
+    segment_named,
+)
 
 __all__ = [
     "Backup",
@@ -27,6 +34,7 @@ __all__ = [
     "choose",
     "committed",
     "first_needed",
+    "folders_among",
     "is_of_other_data",
     "last_commit_in",
     "newest_history",
@@ -325,6 +333,13 @@ def search_distances(count: int) -> Iterator[int]:
     while back <= count:
         yield back
         back += max(back // LOOK_BACK, 1)
+
+
+def folders_among(names: Iterable[str]) -> Iterator[tuple[str, int, range]]:
+    """Yield each folder of segments in an archive's listing, with its timeline and the numbers that it can have."""
+    for name in names:
+        if first := segment_named(f"{name}00000000"):
+            yield name, first.timeline, range(first.number, first.number + SEGMENTS_PER_LOG)
 
 
 def newest_history(names: Iterable[str]) -> int:

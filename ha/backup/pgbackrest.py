@@ -35,6 +35,7 @@ from ha.backup.catalog import (
     choose,
     committed,
     first_needed,
+    folders_among,
     last_commit_in,
     newest_history,
     search_distances,
@@ -59,7 +60,6 @@ from ha.net.tls import ca_file
 from ha.postgres.sessions.platform_sessions import HOME, options
 from ha.postgres.version import program
 from ha.postgres.wal.wal_names import (
-    SEGMENTS_PER_LOG,
     Ancestor,
     Segment,
     ancestors,
@@ -420,11 +420,10 @@ class PgBackRest:
 
     def segments_since(self, stanza: Stanza, first: int, last: int | None = None) -> dict[Segment, Stored]:
         """Return the archived segments in the folders that can have the numbers from `first` to `last`."""
-        starts = ((name, segment_named(f"{name}00000000")) for name in self.names(stanza))
         folders = [
             name
-            for name, start in starts
-            if start and first < start.number + SEGMENTS_PER_LOG and (last is None or start.number <= last)
+            for name, _, numbers in folders_among(self.names(stanza))
+            if first < numbers.stop and (last is None or numbers.start <= last)
         ]
         return self.segments_in(stanza, folders)
 
