@@ -43,6 +43,9 @@ SourceDatabase = Annotated[
         "a database's name: letters, digits, '_', '.' and '-'",
     ),
 ]
+ProbeRole = Annotated[
+    str, Text(re.compile(r"([A-Za-z0-9_][-A-Za-z0-9_.@]{0,62})?"), "a role's name, without quotes")
+]
 
 
 def _without_default_source(values: Any) -> Any:
@@ -78,6 +81,8 @@ class Move:
     """
     create_owner: Flag = False
     """For an application that logs in as that user: create the databases' owners on the source, as its members."""
+    probe_role: ProbeRole = ""
+    """The role of the source's probes. The switch renames it there, and creates a stand-in that cannot write."""
     switch: Flag = False
     """Switch as soon as the copy is equal and no client bypasses the pooler pods. Setting it restarts no pod."""
 
@@ -86,7 +91,7 @@ class Move:
             is_used = (
                 self.secret or self.databases or self.service_selector or self.create_owner or self.switch
             )
-            require(not is_used, "from", f"is missing; write for example {EXAMPLE}")
+            require(not (is_used or self.probe_role), "from", f"is missing; write for example {EXAMPLE}")
             return
         self._keywords()
         require(bool(self.secret), "secret", "is missing; name the Secret with the source's password")
@@ -128,6 +133,12 @@ class Move:
         require(tls_mode != "require", "move.from", why)
         why = "has sslmode=require, but with tls.mode: disable PgBouncer would not encrypt; set tls.mode: prefer"
         require((self._keywords().get("sslmode"), tls_mode) != ("require", "disable"), "move.from", why)
+        logins = list(logins)
+        probing = [one for one in logins if one.name == self.probe_role and moving.keys() & one.databases]
+        why = (
+            "must be a declared role that can log in to a database that moves; the switch locks out no other"
+        )
+        require(bool(probing) or not self.probe_role, "move.probe_role", why)
         for login in logins:
             staying = [one for one in login.databases if one not in moving]
             require(
@@ -189,6 +200,8 @@ class Move:
         more: dict[str, Any] = {"sslmode": found.get("sslmode", "prefer"), "secret": self.secret}
         if self.secret_key != Move.secret_key:
             more["secret_key"] = self.secret_key
+        if self.probe_role:
+            more["probe_role"] = self.probe_role
         more |= {
             flag: True for flag in ("allow_unlimited_slot", "create_owner", "switch") if getattr(self, flag)
         }

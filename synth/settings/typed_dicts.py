@@ -235,6 +235,7 @@ MoveDict = TypedDict("MoveDict", {
     "allow_unlimited_slot": bool,
     "service_selector": Mapping[str, str],
     "create_owner": bool,
+    "probe_role": str,
     "switch": bool,
 }, total=False)
 
