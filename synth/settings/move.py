@@ -70,6 +70,10 @@ class Move:
     """The databases to move, each with its name on the source: `{shop: postgres}`.
     If empty, all of `databases` move under their own names.
     """
+    pause: Flag = False
+    """Copy while the applications wait, instead of replicating. The source then needs no restart and no primary keys;
+    see docs/how-to/dump.md.
+    """
     allow_unlimited_slot: Annotated[bool, Strict()] = False
     """Move although the source has no `max_slot_wal_keep_size`, for a service that lacks this parameter.
     The source's disk then fills up if the move stalls.
@@ -91,7 +95,11 @@ class Move:
             is_used = (
                 self.secret or self.databases or self.service_selector or self.create_owner or self.switch
             )
-            require(not (is_used or self.probe_role), "from", f"is missing; write for example {EXAMPLE}")
+            require(
+                not (is_used or self.probe_role or self.pause),
+                "from",
+                f"is missing; write for example {EXAMPLE}",
+            )
             return
         self._keywords()
         require(bool(self.secret), "secret", "is missing; name the Secret with the source's password")
@@ -202,9 +210,8 @@ class Move:
             more["secret_key"] = self.secret_key
         if self.probe_role:
             more["probe_role"] = self.probe_role
-        more |= {
-            flag: True for flag in ("allow_unlimited_slot", "create_owner", "switch") if getattr(self, flag)
-        }
+        flags = "allow_unlimited_slot", "create_owner", "pause", "switch"
+        more |= {flag: True for flag in flags if getattr(self, flag)}
         return {"move": source | more | {"databases": self.moving(declared)}}
 
 

@@ -232,6 +232,7 @@ MoveDict = TypedDict("MoveDict", {
     "secret": str,
     "secret_key": str,
     "databases": Mapping[str, str],
+    "pause": bool,
     "allow_unlimited_slot": bool,
     "service_selector": Mapping[str, str],
     "create_owner": bool,

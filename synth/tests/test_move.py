@@ -34,6 +34,11 @@ def test_the_probes_role_reaches_the_agent_only_if_it_is_set() -> None:
     assert "probe_role" not in ha_json(load(sets=VALID))["move"]
 
 
+def test_the_pause_reaches_the_agent_only_if_it_is_set() -> None:
+    assert ha_json(load(sets=[*VALID, "move.pause=true"]))["move"]["pause"] is True
+    assert "pause" not in ha_json(load(sets=VALID))["move"]
+
+
 def test_databases_can_be_chosen_and_renamed() -> None:
     settings = load(sets=[*VALID, "databases.blog=", "move.databases.shop=postgres"])
     assert ha_json(settings)["move"]["databases"] == {"shop": "postgres"}
@@ -54,6 +59,7 @@ def test_databases_can_be_chosen_and_renamed() -> None:
         ([*VALID, "databases.blog=", "move.databases.blog=a", "move.databases.shop=a"], "twice"),
         ([*VALID, "move.create_owner=true", "roles.shop.login=false"], "has login: false"),
         ([*VALID, "move.probe_role=other"], "must be a declared role"),
+        (["move.pause=true"], "move.from is missing"),
         (["move.switch=true"], "move.from is missing"),
         ([*VALID, "move.secret_key=a/b"], "a key of a Secret"),
         ([*VALID, SELECTOR, "restore.run_jobs=true"], "a copy could get"),
