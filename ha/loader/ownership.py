@@ -37,6 +37,7 @@ WITH every (catalog, id, sub, owner, acl, keyword, kind) AS (
     UNION ALL SELECT tableoid, oid, 0, typowner, typacl, 'TYPE', 'T' FROM pg_type
     UNION ALL SELECT 'pg_largeobject'::regclass, oid, 0, lomowner, lomacl, 'LARGE OBJECT', 'L'
         FROM pg_largeobject_metadata WHERE %(schema)s = ''
+        AND (%(large)s::oid[] IS NULL OR oid = ANY (%(large)s::oid[]))
     UNION ALL SELECT tableoid, oid, 0, collowner, NULL, 'COLLATION', NULL FROM pg_collation WHERE oid >= 16384
         AND collnamespace <> 'pg_catalog'::regnamespace
     UNION ALL SELECT tableoid, oid, 0, conowner, NULL, 'CONVERSION', NULL FROM pg_conversion
@@ -119,12 +120,15 @@ def from_json(rows: Iterable[Sequence[Any]]) -> list[Owned]:
     ]
 
 
-def read_ownership(session: Session, schema: str = "", *, builtin: bool = False) -> list[Owned]:
+def read_ownership(
+    session: Session, schema: str = "", *, builtin: bool = False, large_objects: list[int] | None = None
+) -> list[Owned]:
     """Return the objects in one schema, or those of the whole database with its default privileges.
 
     `builtin` adds changed privileges in pg_catalog. The session needs no privileges, and an empty search path.
+    `large_objects` limits those to some numbers, because a database may have millions.
     """
-    found = _read(session, schema, builtin=builtin, everything=False)
+    found = _read(session, schema, large_objects, builtin=builtin, everything=False)
     return found if schema else found + from_json(session.rows(DEFAULTS.format(grants=GRANTS)))
 
 
@@ -188,15 +192,18 @@ def ownership_differences(inside: Session, wanted: Sequence[Owned], schema: str 
     return list(dict.fromkeys(found))
 
 
-def _read(session: Session, schema: str, *, builtin: bool, everything: bool) -> list[Owned]:
-    values = {"schema": schema, "builtin": builtin, "all": everything}
+def _read(
+    session: Session, schema: str, large: list[int] | None, *, builtin: bool, everything: bool
+) -> list[Owned]:
+    values = {"schema": schema, "large": large, "builtin": builtin, "all": everything}
     return from_json(session.rows(OBJECTS.format(grants=GRANTS), values))
 
 
 def _pairs(inside: Session, wanted: Sequence[Owned], schema: str) -> list[tuple[Owned, Owned]]:
     """Return each wanted object that the copy has, with its present state."""
     builtin = any(one.identity.startswith("pg_catalog.") for one in wanted)
-    present = {one[:3]: one for one in _read(inside, schema, builtin=builtin, everything=True)}
+    large = [int(one.identity) for one in wanted if one.keyword == "LARGE OBJECT"]
+    present = {one[:3]: one for one in _read(inside, schema, large, builtin=builtin, everything=True)}
     return [(one, present[one[:3]]) for one in wanted if one[:3] in present]
 
 

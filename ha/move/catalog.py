@@ -1,4 +1,4 @@
-"""Read a database's tables, sequences and schema from the catalog, with the same queries on PostgreSQL 13 and later."""
+"""Read a database's tables, sequences and schema from the catalog, with the same queries on PostgreSQL 11 and later."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = {0}.tableoid AND objid = {
 the catalog and the column with the schema."""
 RELATIONS = f"""
 WITH relations AS (
-    SELECT c.*, nspname, pg_catalog.format('%I.%I', nspname, relname) AS name
+    SELECT c.oid, relname, relnamespace, relkind, relowner, relacl, relam, reloftype, reloptions, reltuples,
+        relpersistence, relreplident, relrowsecurity, relforcerowsecurity, relispartition, relpartbound,
+        relispopulated, nspname, pg_catalog.format('%I.%I', nspname, relname) AS name
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE relkind IN ('r', 'p', 'S', 'v', 'm', 'c', 'f') AND {USER_OBJECT.format("c", "relnamespace")})
 """
@@ -48,8 +50,9 @@ SELECT nspname, relname,
     pg_table_size(r.oid), relforcerowsecurity,
     NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped
         AND atttypid <> ALL ('{{{PLAIN_TYPES}}}'::regtype[]))
-FROM relations r WHERE relkind = 'r' ORDER BY 6 DESC, 1, 2
+FROM relations r, (SELECT ''::"char") before_12 (attgenerated) WHERE relkind = 'r' ORDER BY 6 DESC, 1, 2
 """
+"""Where pg_attribute lacks the column attgenerated, the subqueries find that name in `before_12`."""
 ACL = """ARRAY(SELECT item FROM unnest(coalesce({0}, acldefault({1}::"char", {2}))) item
     WHERE item::text !~ '^["]?kube_flask')"""
 """An object's privileges without those of the move's readers. It takes the list, its kind and the owner."""

@@ -1,4 +1,4 @@
-"""Copy one database as of a new replication slot's snapshot, and then subscribe to that slot.
+"""Copy one database as of a snapshot. If that is a new replication slot's, subscribe to the slot afterwards.
 
 Rows are loaded before any index exists, and with COPY FREEZE. Without FREEZE, the first index build would set hint
 bits and so write every page to the WAL a second time.
@@ -20,13 +20,13 @@ from ha.loader.archive import keep_search_path_in, read_search_path
 from ha.loader.empty_database import prepare_database, remove_guard
 from ha.loader.materialized_views import fill_views
 from ha.loader.ownership import Owned, apply_ownership
-from ha.move import catalog, parameters, privileges, schema_dump
+from ha.move import catalog, large_objects, parameters, privileges, schema_dump
 from ha.move.catalog import RELATIONS, Table
 from ha.move.scope import MoveError, Program, Scope, Session, quoted
 from ha.move.source import VALUE_FORMATS, Source, for_program
 from ha.move.target import Target, force_row_security
 
-__all__ = ["InitialCopy", "Loaded", "copy_sequences", "loadable"]
+__all__ = ["InitialCopy", "Loaded", "copy_sequences", "import_snapshot", "loadable"]
 
 STREAMS = 2
 MB = 1 << 20
@@ -63,6 +63,12 @@ def loadable(listing: str) -> list[str]:
         for number, kind, text in entries
         if kind not in NOT_LOADED and not text.startswith(NOT_LOADED_TEXTS)
     ]
+
+
+def import_snapshot(snapshot: str) -> str:
+    """Return the statements that begin a transaction with an exported snapshot."""
+    name = snapshot.replace("'", "")
+    return f"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT '{name}'"
 
 
 def copy_sequences(there: Session, here: Session, names: Sequence[str]) -> None:
@@ -112,7 +118,29 @@ class InitialCopy:
         except psycopg2.errors.LockNotAvailable as error:
             raise MoveError("a transaction on the source stays open for over a minute; end it") from error
         on_slot()
-        self._load(walsender, snapshot, tables)
+        # The snapshot keeps VACUUM on the source from removing dead rows.
+        self._load(snapshot, tables, after_rows=lambda: self.scope.close(walsender))
+        loaded = self._complete(tables, sequences, fills_views=True)
+        self.target.subscribe(self.scope, self.source, self.ours, self.theirs, slot)
+        return loaded
+
+    def load(
+        self, snapshot: str, tables: Sequence[Table], sequences: Sequence[str], *, with_rows: bool
+    ) -> Loaded:
+        """Copy as of an exported snapshot, with the large objects. Raises MoveError and psycopg2.Error."""
+        if with_rows:
+            self._load(snapshot, tables, after_rows=lambda: self._copy_large_objects(snapshot))
+        else:
+            self._load(snapshot, (), after_rows=lambda: None)
+        return self._complete(tables, sequences, fills_views=with_rows)
+
+    def at_snapshot(self, snapshot: str) -> Session:
+        """Open the administrator's session on the source, in a transaction with this snapshot."""
+        session = self.scope.connect(self.source.dsn(self.theirs, self.source.user), self.source.password)
+        session.rows(import_snapshot(snapshot))
+        return session
+
+    def _complete(self, tables: Sequence[Table], sequences: Sequence[str], *, fills_views: bool) -> Loaded:
         self.report("setting owners, privileges and parameters")
         there, here = self.source.admin(self.scope, self.theirs), self.target.admin(self.scope, self.ours)
         ownership = self._hand_over(there, here)
@@ -122,29 +150,27 @@ class InitialCopy:
         self.report("filling materialized views")
         # In another session, because the views' queries may change the settings of theirs.
         filling = self.target.admin(self.scope, self.ours)
-        if failed := fill_views(filling, set(there.column(FILLED_VIEWS))):
+        if failed := fill_views(filling, set(there.column(FILLED_VIEWS)) if fills_views else ()):
             raise MoveError("its owner cannot fill the materialized view {}: {}".format(*min(failed.items())))
         force_row_security(here, tables, forced=False)
         loaded = Loaded(entries, ownership, parameters.defaults(here, self.roles), notes)
         self.scope.close(there, here, filling)
-        self.target.subscribe(self.scope, self.source, self.ours, self.theirs, slot)
         return loaded
 
-    def _load(self, walsender: Session, snapshot: str, tables: Sequence[Table]) -> None:
+    def _load(self, snapshot: str, tables: Sequence[Table], after_rows: Callable[[], None]) -> None:
         """Do everything that evaluates users' expressions as the loader, which owns all objects meanwhile."""
         loader = self.target.loader
         with TemporaryDirectory(prefix="move-") as folder:
             archive = Path(folder, "schema")
             self.report("copying the schema")
-            before_rows, after_rows = self._dump_schema(archive, snapshot)
+            first, last = self._dump_schema(archive, snapshot)
             path = self._prepare()
-            self._restore(archive, before_rows, path)
+            self._restore(archive, first, path)
             dsn = loader.dsn(self.ours, path, **LOAD_PARAMETERS)
             self._copy_rows(tables, snapshot, dsn)
-            # The snapshot keeps VACUUM on the source from removing dead rows.
-            self.scope.close(walsender)
+            after_rows()
             self.report("creating indexes and constraints")
-            self._restore(archive, after_rows, path, f"--jobs={STREAMS}")
+            self._restore(archive, last, path, f"--jobs={STREAMS}")
         self.report("collecting statistics")
         session = self.scope.connect(dsn, loader.password)
         # A bare ANALYZE would log a warning for each system catalog, because the loader does not own them.
@@ -156,6 +182,7 @@ class InitialCopy:
         """Write the archive, and return the entries to load before the rows and after them."""
         dump = [
             *(*schema_dump.DUMP, "--format=custom", "--no-acl", "--section=pre-data", "--section=post-data"),
+            "--no-blobs",
             *(f"--exclude-schema={self.source.name}", f"--snapshot={snapshot}", f"--file={archive}"),
             f"--dbname={for_program(self.source.dsn(self.theirs, self.source.user))}",
         ]
@@ -216,8 +243,7 @@ class InitialCopy:
         encoding = "FORMAT binary" if table.has_plain_types else "FORMAT text"
         read = [
             *(*PSQL, f"--dbname={for_program(self.source.reader_dsn(self.theirs))}"),
-            "--command=BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY",
-            "--command=SET TRANSACTION SNAPSHOT '{}'".format(snapshot.replace("'", "")),
+            f"--command={import_snapshot(snapshot)}",
             f"--command=COPY {table.sql}{columns} TO STDOUT ({encoding})",
         ]
         write = [
@@ -228,6 +254,19 @@ class InitialCopy:
         self.scope.run(
             Program(read, self.source.reader_login[1]), Program(write, self.target.loader.password)
         )
+
+    def _copy_large_objects(self, snapshot: str) -> None:
+        there, here = self.at_snapshot(snapshot), self.target.admin(self.scope, self.ours)
+        if large_objects.exist(there):
+            self.report("copying large objects")
+            large_objects.create(there, here, self.roles, self.owner)
+            read = [
+                *(*PSQL, f"--dbname={for_program(self.source.dsn(self.theirs, self.source.user))}"),
+                *(f"--command={import_snapshot(snapshot)}", f"--command={large_objects.READ_PAGES}"),
+            ]
+            write = [*PSQL, f"--dbname={here.connection.dsn}", f"--command={large_objects.WRITE_PAGES}"]
+            self.scope.run(Program(read, self.source.password), Program(write))
+        self.scope.close(there, here)
 
     def _hand_over(self, there: Session, here: Session) -> list[Owned]:
         """Lock the loader out, set the owners and privileges, and drop the loader. Return what was set."""

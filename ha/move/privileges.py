@@ -30,11 +30,16 @@ OPEN = {
     "TABLE": ("SELECT", "SELECT has_table_privilege('public', to_regclass(%s), %s)"),
 }
 SHOWN = 5
+LARGE_OBJECTS = """
+SELECT oid FROM pg_largeobject_metadata WHERE lomacl IS NOT NULL
+UNION SELECT min(oid) FROM pg_largeobject_metadata GROUP BY lomowner
+"""
+"""The large objects with privileges, and one of each owner. The copy creates the others with their owners."""
 
 
 def read(session: Session, *, builtin: bool = False) -> list[Owned]:
     """Return a database's owners and privileges, without the move's own objects."""
-    found = read_ownership(session, builtin=builtin)
+    found = read_ownership(session, builtin=builtin, large_objects=session.column(LARGE_OBJECTS))
     return [one for one in found if not one.identity.startswith("kube_flask_move")]
 
 

@@ -97,6 +97,11 @@ class Replica:
 
     def start(self, scope: Scope, owners: Mapping[str, str]) -> None:
         """Create the move's roles on both sides, and start the initial copy."""
+        self.create_roles(scope)
+        self.job = Job(own := Scope(), lambda: self._copy(own, owners))
+
+    def create_roles(self, scope: Scope) -> None:
+        """Create the move's roles on both sides."""
         password = create_reader(scope, self.source, [one.theirs for one in self.databases])
         self.source = replace(self.source, reader_password=password)
         if not password:
@@ -104,7 +109,6 @@ class Replica:
                 f"because of row-level security, the source's tables are read as {self.source.user}"
             )
         self._target.create_roles(scope, self._roles)
-        self.job = Job(own := Scope(), lambda: self._copy(own, owners))
 
     def start_comparison(self) -> None:
         """Compare both sides in the background."""

@@ -24,11 +24,13 @@ from ha.postgres.sessions.platform_sessions import PINNED_PARAMETERS, options
 __all__ = [
     "CLOSED_SCHEMAS",
     "OLDEST",
+    "OLDEST_WITH_PAUSE",
     "VALUE_FORMATS",
     "Source",
     "create_owner",
     "create_reader",
     "for_program",
+    "let_read",
     "locate",
     "publish",
     "remove_objects",
@@ -39,9 +41,9 @@ PROGRAM_LOGIN_S = 120
 """The copy logs in for each table, and restarts if that fails once. Unlike our own logins, psql can be killed."""
 VALUE_FORMATS = {"timezone": "UTC", "extra_float_digits": "3", "lc_monetary": "C", "xmloption": "content"}
 """With these and the pinned parameters, a value has the same text on both sides."""
-ADDED_IN = {"idle_session_timeout": 14, "transaction_timeout": 17}
+ADDED_IN = {"default_table_access_method": 12, "idle_session_timeout": 14, "transaction_timeout": 17}
 """An older server refuses a login that sets one of these."""
-OLDEST = 13
+OLDEST, OLDEST_WITH_PAUSE = 13, 11
 ADMIN_PARAMETERS = {
     "statement_timeout": "30s",
     "lock_timeout": "3s",
@@ -73,7 +75,7 @@ class Source:
     sslmode: str = "prefer"
     host: str = ""
     address: str = ""
-    major: int = OLDEST
+    major: int = OLDEST_WITH_PAUSE
     is_superuser: bool = False
     timeline: str = ""
     reader_password: str = field(default="", repr=False)
@@ -217,7 +219,7 @@ def create_reader(scope: Scope, source: Source, databases: Collection[str]) -> s
     return password
 
 
-def publish(admin: Session, source: Source, tables: Iterable[Table], sequences: Iterable[str]) -> None:
+def publish(admin: Session, source: Source, tables: Collection[Table], sequences: Iterable[str]) -> None:
     """Publish exactly these tables, and let the reader read them and the sequences.
 
     With FOR ALL TABLES, a new table without a key would refuse UPDATE and DELETE.
@@ -226,9 +228,16 @@ def publish(admin: Session, source: Source, tables: Iterable[Table], sequences: 
     admin.rows(f"CREATE SCHEMA {name}; CREATE SEQUENCE {name}.mark; CREATE PUBLICATION {name}")
     # One transaction for each table, so that a wait for one lock holds no other.
     for table in tables:
-        grant = f"GRANT SELECT ON {table.sql} TO {name}" if source.reader_password else ""
-        admin.rows(f"ALTER PUBLICATION {name} ADD TABLE ONLY {table.sql}; {grant}")
+        admin.rows(f"ALTER PUBLICATION {name} ADD TABLE ONLY {table.sql}")
+    let_read(admin, source, tables, sequences)
+
+
+def let_read(admin: Session, source: Source, tables: Iterable[Table], sequences: Iterable[str]) -> None:
+    """Let the reader read these tables and sequences, if there is a reader."""
+    name = quoted(source.name)
     if source.reader_password:
+        for table in tables:
+            admin.rows(f"GRANT SELECT ON {table.sql} TO {name}")
         for sequence in sequences:
             admin.rows(f"GRANT SELECT ON SEQUENCE {sequence} TO {name}")
         for schema in admin.column(CLOSED_SCHEMAS, (source.name,)):

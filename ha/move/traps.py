@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Literal
 
 from ha.move.catalog import RELATIONS, USER_OBJECT
 
-__all__ = ["TRAPS", "Trap"]
+__all__ = ["OR_PAUSE", "TRAPS", "Trap", "traps_of"]
 
+OR_PAUSE = ". Or set move.pause, which accepts this"
 OF_USERS = " ".join(
     f"UNION ALL SELECT tableoid, oid FROM {name}"
     for name in (
@@ -27,7 +29,7 @@ SUPERUSER_OBJECTS = f"""
 SELECT pg_describe_object(catalog, id, 0) FROM (
     SELECT p.tableoid, p.oid FROM pg_proc p JOIN pg_language l ON l.oid = prolang
     WHERE {USER_OBJECT.format("p", "pronamespace")} AND (NOT lanpltrusted AND prokind <> 'a' OR proleakproof
-        OR prosupport <> 0 OR EXISTS (SELECT FROM pg_aggregate WHERE aggfnoid = p.oid
+        OR to_jsonb(p) ->> 'prosupport' <> '-' OR EXISTS (SELECT FROM pg_aggregate WHERE aggfnoid = p.oid
             AND 'internal'::regtype IN (aggtranstype, aggmtranstype))
         OR EXISTS (SELECT FROM unnest(proconfig) setting WHERE lower(split_part(setting, '=', 1))
             NOT IN (SELECT lower(name) FROM pg_settings WHERE context = 'user')))
@@ -49,6 +51,14 @@ class Trap:
     query: str
     message: str
     blocks: bool = True
+    only: Literal["replication", "pause", ""] = ""
+    """The way of copying that it concerns, if not both."""
+
+
+def traps_of(*, pauses: bool) -> dict[str, Trap]:
+    """Return the traps of one way of copying."""
+    other = "replication" if pauses else "pause"
+    return {kind: trap for kind, trap in TRAPS.items() if trap.only != other}
 
 
 TRAPS = {
@@ -57,34 +67,53 @@ TRAPS = {
         SELECT FROM pg_index WHERE indrelid = r.oid AND indimmediate AND indisvalid
         AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END)""",
         "{0} has no usable primary key, so publishing it would make UPDATE and DELETE fail. Add one that is not"
-        " deferrable, or run on the source: SET lock_timeout = '1s'; ALTER TABLE {0} REPLICA IDENTITY FULL",
+        " deferrable, or run on the source: SET lock_timeout = '1s'; ALTER TABLE {0} REPLICA IDENTITY FULL"
+        + OR_PAUSE,
+        only="replication",
     ),
     "no equality": Trap(
         f"""{RELATIONS} SELECT DISTINCT name FROM relations r JOIN pg_attribute ON attrelid = r.oid AND NOT attisdropped
         WHERE relkind = 'r' AND relreplident = 'f'
         AND atttypid::regtype::text ~ '^(json|xml|point|line|lseg|box|path|polygon|circle)(\\[\\])?$'""",
         "{0} has REPLICA IDENTITY FULL and a column that cannot be compared, such as json. Give it a primary key,"
-        " and run on the source: ALTER TABLE {0} REPLICA IDENTITY DEFAULT",
+        " and run on the source: ALTER TABLE {0} REPLICA IDENTITY DEFAULT" + OR_PAUSE,
+        only="replication",
     ),
     "no index": Trap(
         f"""{RELATIONS} SELECT name FROM relations r WHERE relkind = 'r' AND relreplident = 'f' AND reltuples > 100000
         AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = r.oid)""",
         "{0} is large and has no index, so the target scans it for each updated or deleted row",
         blocks=False,
+        only="replication",
     ),
     "unlogged": Trap(
         f"{RELATIONS} SELECT name FROM relations WHERE relkind = 'r' AND relpersistence = 'u'",
         "{0} is unlogged, so it cannot be replicated. Drop it, or run on the source, which locks and rewrites it:"
-        " ALTER TABLE {0} SET LOGGED",
+        " ALTER TABLE {0} SET LOGGED" + OR_PAUSE,
+        only="replication",
     ),
     "large objects": Trap(
         "SELECT count(*)::text FROM pg_largeobject_metadata HAVING count(*) > 0",
-        "it has {0} large objects, which cannot be replicated. Convert them to bytea, or migrate with a dump",
+        "it has {0} large objects, which cannot be replicated. Convert them to bytea" + OR_PAUSE,
+        only="replication",
+    ),
+    "unreadable large objects": Trap(
+        "SELECT current_user::text FROM pg_largeobject_metadata WHERE current_setting('is_superuser') = 'off' LIMIT 1",
+        "it has large objects, which only a superuser can lock, and {0} is none. Name one in move.from, or migrate"
+        " with a dump",
+        only="pause",
+    ),
+    "with oids": Trap(
+        f"""{RELATIONS} SELECT name FROM relations r JOIN pg_attribute ON attrelid = r.oid
+        WHERE attnum < 0 AND attname = 'oid'""",
+        "{0} has OIDs, which PostgreSQL 12 has removed. Run on the source: ALTER TABLE {0} SET WITHOUT OIDS",
     ),
     "always trigger": Trap(
         f"""{RELATIONS} SELECT format('%s ENABLE TRIGGER %I', name, tgname)
         FROM relations r JOIN pg_trigger ON tgrelid = r.oid WHERE tgenabled IN ('A', 'R')""",
-        "an ALWAYS or REPLICA trigger would fire on both sides. Run on the source: ALTER TABLE {0}",
+        "an ALWAYS or REPLICA trigger would fire on both sides. Run on the source: ALTER TABLE {0}"
+        + OR_PAUSE,
+        only="replication",
     ),
     "superuser object": Trap(
         SUPERUSER_OBJECTS,
@@ -127,7 +156,9 @@ TRAPS = {
         ELSE EXISTS (SELECT FROM pg_index WHERE indrelid = r.oid AND attnum = ANY (indkey)
             AND CASE relreplident WHEN 'd' THEN indisprimary ELSE indisreplident END) END""",
         "the replica identity of {0} has a generated column, which is not replicated. Give it a unique index on other"
-        " columns, and run on the source: ALTER TABLE {0} REPLICA IDENTITY USING INDEX followed by that index",
+        " columns, and run on the source: ALTER TABLE {0} REPLICA IDENTITY USING INDEX followed by that index"
+        + OR_PAUSE,
+        only="replication",
     ),
     "ambiguous procedure": Trap(
         f"""SELECT format('%s(%s)', p.oid::regproc, pg_get_function_identity_arguments(p.oid)) FROM pg_proc p
@@ -168,6 +199,7 @@ TRAPS = {
         f"{RELATIONS} SELECT name FROM relations WHERE relkind = 'm'",
         "the materialized view {0} is filled once, during the copy. Refresh it after the switch",
         blocks=False,
+        only="replication",
     ),
     "event trigger": Trap(
         """SELECT quote_ident(evtname) FROM pg_event_trigger t
