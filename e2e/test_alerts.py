@@ -22,6 +22,7 @@ def _leaves_it_healthy() -> None:
 
 PRIMARY, BACKUP = 'role{role="primary", pod="postgres-0"}', 'backup_age_seconds{type="any"}'
 SERVES = 'serves_clients{through="pgpool"}'
+XID, MULTIXACT = 'wraparound_age{counter="xid"}', 'wraparound_age{counter="multixact"}'
 HEALTHY = {
     PRIMARY: 1,
     'role{role="primary", pod="postgres-1"}': 0,
@@ -48,6 +49,15 @@ HEALTHY = {
     "archive_broken": 0,
     BACKUP: 3600,
     "restore_untested_seconds": 86400,
+    XID: 250_000_000,
+    MULTIXACT: 450_000_000,
+    'wraparound_warning_age{counter="xid"}': 1_173_741_824,
+    'wraparound_warning_age{counter="multixact"}': 1_273_741_824,
+    "prepared_transaction_age_seconds": 60,
+    "collation_changed_databases": 0,
+    "backup_volume_free_bytes": 26,
+    "backup_volume_size_bytes": 100,
+    "recovery_window_short": 0,
 }
 """The series of a healthy deployment, without the prefix `kube_flask_`."""
 SITE = ["backup.namespace=shared", "site.name=west", "site.first=east"]
@@ -105,6 +115,14 @@ def series(values: dict[str, int | None], namespace: str, name: str) -> list[dic
         ([], {"restore_untested_seconds": 15 * 86400}, ["RestoreNotTested"]),
         (["backup.test_every_d=0"], {"restore_untested_seconds": 15 * 86400}, []),
         (["backup.kind=none"], {BACKUP: None}, []),
+        ([], {XID: 1_200_000_000}, ["WraparoundApproaching"]),
+        ([], {MULTIXACT: 1_200_000_000}, []),
+        ([], {MULTIXACT: 1_300_000_000}, ["WraparoundApproaching"]),
+        ([], {"prepared_transaction_age_seconds": 901}, ["PreparedTransactionOld"]),
+        ([], {'collation_changed_databases{pod="postgres-1"}': 1}, ["CollationChanged"]),
+        ([], {"backup_volume_free_bytes": 24}, ["BackupVolumeAlmostFull"]),
+        ([], {"backup_volume_free_bytes": None, "backup_volume_size_bytes": None}, []),
+        ([], {"recovery_window_short": 1}, ["RecoveryWindowShort"]),
         (SITE, STANDBY, []),
         (
             SITE,

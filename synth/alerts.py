@@ -33,7 +33,7 @@ class Alert:
 def rules(settings: Settings) -> dict[str, Any]:
     """Return the content of a Prometheus rules file, which is also the `spec` of a PrometheusRule."""
     groups = {
-        "database": [*_availability(settings), *_upkeep(settings)],
+        "database": [*_availability(settings), *_upkeep(settings), *_early_warnings()],
         "backups": _backups(settings),
         "site": _site(settings),
     }
@@ -206,6 +206,32 @@ def _upkeep(settings: Settings) -> list[Alert]:
     ]
 
 
+def _early_warnings() -> list[Alert]:
+    return [
+        Alert(
+            "WraparoundApproaching",
+            "max by (counter) (kube_flask_wraparound_age - kube_flask_wraparound_warning_age) > 0",
+            "5m",
+            "critical",
+            "Writes will stop unless VACUUM lowers the {{ $labels.counter }} age: run `kube-flask status`",
+        ),
+        Alert(
+            "PreparedTransactionOld",
+            "max(kube_flask_prepared_transaction_age_seconds) > 900",
+            "",
+            "warning",
+            "A transaction has been prepared for over 15 minutes: `kube-flask status` names it",
+        ),
+        Alert(
+            "CollationChanged",
+            "max(kube_flask_collation_changed_databases) > 0",
+            "5m",
+            "warning",
+            "A collation version has changed, so indexes may miss rows: `kube-flask status` names the databases",
+        ),
+    ]
+
+
 def _backups(settings: Settings) -> list[Alert]:
     backup = settings.backup
     if backup.kind == "none":
@@ -238,6 +264,21 @@ def _backups(settings: Settings) -> list[Alert]:
             "1h",
             "critical",
             f"No backup has completed in {2 * backup.every_h} hours",
+        ),
+        Alert(
+            "BackupVolumeAlmostFull",
+            "min(kube_flask_backup_volume_free_bytes / kube_flask_backup_volume_size_bytes) < 0.25",
+            # Each full backup takes space until the expiry that follows it.
+            "1h",
+            "warning",
+            "Less than 25 % of the backup volume is free: enlarge it, or lower backup.keep_d",
+        ),
+        Alert(
+            "RecoveryWindowShort",
+            "max(kube_flask_recovery_window_short) == 1",
+            "1h",
+            "warning",
+            f"Point-in-time recovery does not cover the last {backup.keep_d} days: run `ha backups`",
         ),
         *([untested] if backup.test_every_d else []),
     ]

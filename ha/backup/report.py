@@ -17,8 +17,11 @@ __all__ = ["age", "backup_status", "families", "line", "warnings"]
 
 BackupStatus = Mapping[str, Any]
 HOUR_S, DAY_S = 3600, 86400
+GB = 1 << 30
 BACKLOG = 16
 """Warn at this backlog of segments (256 MB of WAL). A repository that keeps up leaves at most one."""
+LOW_SPACE = 0.25
+"""Warn below this share of free space on the backup volume, because the next full backup may need that much."""
 
 
 def backup_status(nodes: Iterable[Mapping[str, Any]]) -> BackupStatus | None:
@@ -85,6 +88,7 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
         messages.append(
             f"the last backup is {age(now - status['last'])} old, and one is due every {settings.every_h} h"
         )
+    messages += _retention_warnings(status, now)
     untested_s = _untested_s(status, now)
     if settings.test_every_d and untested_s is not None and untested_s > 2 * settings.test_every_d * DAY_S:
         untested = (
@@ -97,6 +101,23 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
         f"backup {label} has damaged pages: see pg_amcheck, and the disk" for label in status["damaged"]
     ]
     return messages
+
+
+def _retention_warnings(status: BackupStatus, now: float) -> Iterator[str]:
+    """Yield the warnings about the backup volume and the recovery window. An older agent reports neither."""
+    if (space := status.get("space")) and space["free"] < LOW_SPACE * space["size"]:
+        yield (
+            f"the backup volume has {space['free'] / GB:.1f} GB of {space['size'] / GB:.1f} GB left: "
+            "enlarge it, or lower backup.keep_d (runbook BackupVolumeAlmostFull)"
+        )
+    if (window := status.get("window")) and window["short"]:
+        covered = (
+            "no time up to now" if window["from"] is None else f"only the last {age(now - window['from'])}"
+        )
+        yield (
+            f"point-in-time recovery covers {covered}, and backup.keep_d is {status['keep_d']}: "
+            "run `ha backups` (runbook RecoveryWindowShort)"
+        )
 
 
 def _untested_s(status: BackupStatus, now: float) -> float | None:
@@ -132,6 +153,15 @@ def families(status: BackupStatus | None, now: float) -> Iterator[Metric]:
     if (untested_s := _untested_s(status, now)) is not None:
         text = "Time since the last successful restore test or, without one, since the lineage began."
         yield _one("restore_untested_seconds", text, untested_s)
+    if space := status.get("space"):
+        yield _one("backup_volume_free_bytes", "Free space on the backup volume.", space["free"])
+        yield _one("backup_volume_size_bytes", "Size of the backup volume's file system.", space["size"])
+    if window := status.get("window"):
+        covered_s = 0 if window["from"] is None else now - window["from"]
+        yield _one("recovery_window_seconds", "How far back point-in-time recovery has no gap.", covered_s)
+        yield _one(
+            "recovery_window_short", "1 while backup.keep_d asks for a longer window.", window["short"]
+        )
 
 
 def _one(name: str, help_text: str, value: float) -> Metric:

@@ -92,6 +92,7 @@ class Report:
         undone = [str(message) for node in self.nodes for message in node.get("undone", ())]
         # Several agents report the same removed pod.
         blocks = {str(block["message"]): None for node in self.nodes for block in node.get("blocks", ())}
+        early = {str(message): None for node in self.nodes for message in node.get("early_warnings", ())}
         slow = [
             f"new logins on {node['name']} take {node['login_s']:.0f} s: look for locks on catalogs or a login storm"
             for node in self.nodes
@@ -103,6 +104,7 @@ class Report:
             *([NO_FAILOVER] if _wanted_members(self.nodes) == 1 else []),
             *disk_space_warnings(self.nodes),
             *corruption_warnings(self.nodes),
+            *early,
             *slow,
             *limit_warnings([*self.nodes, *self.pools]),
             *pending_upgrade(self.nodes),
@@ -391,7 +393,7 @@ def render(report: Report, cluster: str, console: Console) -> None:
     for pool in report.pools:
         console.print(_pooler_line(pool), highlight=False, markup=False)
     lines = connections_line(report.nodes), backup_line(report.nodes, time.time()), site.line(report.nodes)
-    for line in filter(None, lines):
+    for line in filter(None, (*lines, *(node.get("not_backed_up") for node in report.nodes))):
         console.print(line, highlight=False, markup=False)
     for message in report.complete(report.why):
         # A message may contain a command, which line breaks would ruin.

@@ -40,6 +40,7 @@ from ha.postgres.config.additions import Additions
 from ha.postgres.config.derived_parameters import DerivedParameters
 from ha.postgres.data_directory import Volume
 from ha.postgres.monitoring.disk_activity import WriteCheck
+from ha.postgres.monitoring.early_warnings import EarlyWarnings
 from ha.postgres.monitoring.status import Answers, LogOnce, NodeStatus
 from ha.postgres.server import Server
 from ha.postgres.set_aside_report import SetAsideReport
@@ -127,6 +128,7 @@ class Instance:
             self.voter, self.volume, self.actions.stop, self.peers.forget, self.actions.beat
         )
         self.set_aside = SetAsideReport(settings.me, settings.volume)
+        self.early_warnings = EarlyWarnings(self.server, lambda: self.actions.status().role)
         self.back_off = ElectionBackOff()
         self.campaign = Campaign(settings, self.voter, self.actions, self.peers, self.phases)
         self.vote_handler = VoteHandler(settings, self.voter, self.actions, self.peers)

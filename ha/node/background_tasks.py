@@ -43,6 +43,7 @@ from ha.postgres.limits.cpu_priority import ClientPriorities
 from ha.postgres.limits.query_memory import QueryMemory
 from ha.postgres.limits.standby_queries import StandbyQueries
 from ha.postgres.limits.temp_files import TempFiles
+from ha.postgres.monitoring.early_warnings import POLL_S as WARNINGS_POLL_S
 from ha.postgres.monitoring.progress import CALM_POLL_S
 from ha.postgres.monitoring.status import Answers
 from ha.postgres.replication import receivers, startup_process
@@ -244,6 +245,9 @@ class BackgroundTasks:
             self._chore("parameters", follow.run_once, after=started),
             PeriodicTask("analyze", 5.0, analyze.start),
             PeriodicTask("vanished", 10.0, dead_clients.check),
+            PeriodicTask(
+                "warnings", WARNINGS_POLL_S, instance.early_warnings.poll_shared_catalogs, after=started
+            ),
             *([] if instance.settings.self_member.is_reader else [slots]),
         ]
 
@@ -258,6 +262,9 @@ class BackgroundTasks:
             PeriodicTask("repmgr", 5.0, self.maintenance.keep_repmgr, after=owned),
             self._chore("databases", self.maintenance.keep_databases, after=owned, again_s=5.0),
             PeriodicTask("slots", 10.0, instance.actions.logical_slots.keep, after=self._started),
+            PeriodicTask(
+                "catalogs", WARNINGS_POLL_S, instance.early_warnings.poll_databases, after=self._started
+            ),
             PeriodicTask("set_aside", CHORE_S, instance.set_aside.refresh, after=owned),
             PeriodicTask("checksums", SCAN_POLL_S, scan.run_once, sooner=scan.is_due, again_s=10.0),
             PeriodicTask("failovers", FETCH_EVERY_S, fetch_failovers, pace=instance.pace, calm_s=60.0),

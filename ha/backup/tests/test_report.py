@@ -109,3 +109,33 @@ def test_advice_to_restore_names_the_instances_that_must_be_back_first(settings)
     nodes = [{"name": "postgres-0", "backup": backup}, {"name": "postgres-1", "error": "down"}]
     assert warnings(nodes[:1], settings.backup, 0)[0].endswith("--lineage a`")
     assert warnings(nodes, settings.backup, 0)[0].endswith("(when postgres-1 can be reached again)")
+
+
+@pytest.mark.parametrize(
+    ("changes", "said"),
+    [
+        ({"space": None, "window": None}, []),
+        ({"space": {"free": 25 << 30, "size": 100 << 30}, "window": {"from": NOW - 60, "short": False}}, []),
+        (
+            {"space": {"free": 24 << 30, "size": 100 << 30}},
+            ["the backup volume has 24.0 GB of 100.0 GB left"],
+        ),
+        (
+            {"window": {"from": NOW - 9 * 86400, "short": True}},
+            ["point-in-time recovery covers only the last 9 d, and backup.keep_d is 14"],
+        ),
+        (
+            {"window": {"from": None, "short": True}},
+            ["point-in-time recovery covers no time up to now, and backup.keep_d is 14"],
+        ),
+    ],
+)
+def test_a_filling_volume_and_a_short_window_are_warned_of(changes: dict[str, Any], said: list[str]) -> None:
+    assert [one.partition(":")[0] for one in warnings(nodes(keep_d=14, **changes), DAILY, NOW)] == said
+
+
+def test_the_volume_and_the_window_are_metrics() -> None:
+    status = {**WELL, "space": {"free": 3, "size": 8}, "window": {"from": NOW - 70, "short": True}}
+    found = {one.name.removeprefix("kube_flask_"): one.samples[0].value for one in families(status, NOW)}
+    assert (found["backup_volume_free_bytes"], found["backup_volume_size_bytes"]) == (3, 8)
+    assert (found["recovery_window_seconds"], found["recovery_window_short"]) == (70, 1)
