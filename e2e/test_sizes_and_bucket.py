@@ -16,8 +16,8 @@ from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
-from ha.backup.pgbackrest import store_keys
 from ha.backup.report import backup_status
+from ha.backup.repository_config import store_keys
 
 pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.only_on("kind")]
 

@@ -21,7 +21,8 @@ from ha.backup.completeness import Completeness, assess
 from ha.backup.expiry import full_backups_to_keep, oldest_needed
 from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import began
-from ha.backup.pgbackrest import SESSION, failed, save_passphrase
+from ha.backup.pgbackrest import SESSION, failed
+from ha.backup.repository_config import save_passphrase
 from ha.backup.schedule import due, rescheduled
 from ha.backup.succession import installation_of, left_behind
 from ha.base.logs import failure_level

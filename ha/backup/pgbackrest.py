@@ -1,4 +1,4 @@
-"""Call pgBackRest, and write the configuration that it reads.
+"""Run the commands of pgBackRest.
 
 The commands are those of pgBackRest 2.55 (https://pgbackrest.org/command.html).
 
@@ -8,8 +8,6 @@ gap, together with the backups that lie within it.
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 import json
 import re
 import shlex
@@ -20,7 +18,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
@@ -49,15 +46,12 @@ from ha.backup.failure import failed
 from ha.backup.installation import Installation
 from ha.backup.lineage import began
 from ha.backup.recovery_target import RecoveryPoint, shown
-from ha.backup.repository_keys import AZURE_KEYS, S3_KEYS, with_current_keys
-from ha.backup.signature import Keys
+from ha.backup.repository_config import FOLDER, MOUNTED, configuration, store_keys, with_current_credentials
 from ha.backup.succession import History
 from ha.base.atomic_file import put
-from ha.base.credentials import decoded
 from ha.base.process import run
 from ha.base.settings import Settings, SettingsError
-from ha.net.tls import ca_file
-from ha.postgres.sessions.platform_sessions import HOME, options
+from ha.postgres.sessions.platform_sessions import options
 from ha.postgres.version import program
 from ha.postgres.wal.wal_names import (
     Ancestor,
@@ -68,35 +62,11 @@ from ha.postgres.wal.wal_names import (
     segment_named,
 )
 
-__all__ = [
-    "FOLDER",
-    "FOLDER_DIGITS",
-    "MOUNTED",
-    "SAVED_PASSPHRASE",
-    "SESSION",
-    "PgBackRest",
-    "Stored",
-    "configuration",
-    "failed",
-    "passphrase",
-    "repository_path",
-    "save_passphrase",
-    "store_keys",
-]
+__all__ = ["FOLDER_DIGITS", "SESSION", "PgBackRest", "Stored", "failed", "store_keys"]
+"""The life-cycle test also runs earlier releases, and so imports `store_keys` from here."""
 
-MOUNTED = Path("/etc/kube-flask/backup")
-"""Where the pod's manifest mounts the passphrase and the credentials of the backup repository."""
-PUBLIC_CAS = "/etc/ssl/certs"
-"""The folder of the public CA certificates, which Debian's package ca-certificates installs."""
-PASSPHRASE = "password"
-FOLDER = "pgbackrest"
-"""pgBackRest's folder inside the run folder."""
-SAVED_PASSPHRASE = "backup-passphrase"
-"""The file in the run folder, which is in memory, from which `ha secrets recover` takes the passphrase."""
 FOLDER_DIGITS = 16
 """pgBackRest stores a segment in a folder that is named for this many first digits of the segment's name."""
-SILENT_S = 20
-"""pgBackRest's io-timeout. Each command makes up to four attempts."""
 SECONDS = 120
 """The timeout of every command but backups and restores; pgBackRest gives up by itself before that."""
 COPIES = 8
@@ -128,132 +98,6 @@ class Stored(NamedTuple):
     at: float
 
 
-def store_keys(passphrase: str) -> Keys:
-    """Derive the built-in S3 server's access keys from the passphrase, so that the passphrase is never sent."""
-    return Keys(
-        "kube-flask", hmac.new(passphrase.encode(), b"the keys of the store", hashlib.sha256).hexdigest()
-    )
-
-
-def passphrase(mounted: Path = MOUNTED) -> str:
-    """Return the passphrase that all backups are encrypted with. Raises SettingsError."""
-    if not (text := _value(mounted, PASSPHRASE)).strip():
-        raise SettingsError(
-            f"there is no passphrase for backups: the Secret that is mounted at {mounted} needs the key {PASSPHRASE}; "
-            "backups that were encrypted with another passphrase cannot be read"
-        )
-    return text
-
-
-def save_passphrase(run_folder: Path, mounted: Path = MOUNTED) -> None:
-    """Copy the passphrase, because the kubelet removes the mounted file if its Secret is deleted."""
-    saved, text = run_folder / SAVED_PASSPHRASE, _value(mounted, PASSPHRASE)
-    if text.strip() and not (saved.exists() and saved.read_bytes() == text.encode()):
-        put(saved, text)
-
-
-def _value(mounted: Path, name: str) -> str:
-    try:
-        return decoded(name, (mounted / name).read_bytes())
-    except FileNotFoundError:
-        return ""
-
-
-def repository_path(settings: Settings) -> str:
-    """Return the repository's folder in the bucket."""
-    return settings.backup.path or f"/{settings.cluster}"
-
-
-def configuration(settings: Settings, lineage: str, mounted: Path = MOUNTED) -> str:
-    """Return the text of pgbackrest.conf; every lineage is a stanza of its own. Raises SettingsError."""
-    secret = passphrase(mounted)
-    everywhere = {
-        "repo1-path": repository_path(settings),
-        "repo1-cipher-type": "aes-256-cbc",
-        "repo1-cipher-pass": secret,
-        # Bundle small files, and store only the changed blocks of large ones.
-        "repo1-bundle": "y",
-        "repo1-block": "y",
-        **_store(settings, secret, mounted),
-        **_trusted_cas(settings, mounted),
-        "compress-type": "zst",
-        "io-timeout": str(SILENT_S),
-        "lock-path": str(settings.run / FOLDER),
-        "log-level-file": "off",
-        "log-level-console": "off",
-        "log-level-stderr": "error",
-    }
-    server = {
-        "pg1-path": str(settings.volume / "pgdata"),
-        "pg1-socket-path": str(settings.run),
-        "pg1-port": str(settings.port),
-        "pg1-user": "postgres",
-        "pg1-database": HOME,
-    }
-    sections = {"global": everywhere} | ({lineage: server} if lineage else {})
-    return "\n".join(
-        "".join([f"[{name}]\n", *(f"{option}={value}\n" for option, value in lines.items())])
-        for name, lines in sections.items()
-    )
-
-
-def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
-    backup = settings.backup
-    match backup.kind:
-        case "gcs":
-            key = mounted / "key.json"
-            named = {"repo1-gcs-key-type": "service", "repo1-gcs-key": str(key)} if key.exists() else {}
-            return {
-                "repo1-type": "gcs",
-                "repo1-gcs-bucket": backup.bucket,
-                "repo1-gcs-key-type": "auto",
-                **named,
-            }
-        case "azure":
-            return {
-                "repo1-type": "azure",
-                "repo1-azure-container": backup.bucket,
-                **{option: _needed(mounted, name) for option, name in AZURE_KEYS.items()},
-            }
-    store = {
-        "repo1-type": "s3",
-        "repo1-s3-bucket": backup.bucket,
-        "repo1-s3-endpoint": backup.host,
-        "repo1-storage-port": str(backup.port),
-        "repo1-s3-region": backup.region,
-        # Amazon wants the bucket in the host name, and most other S3 servers want it in the path. Amazon's wildcard
-        # certificate does not cover a bucket name with dots.
-        "repo1-s3-uri-style": "host"
-        if backup.host.endswith(".amazonaws.com") and "." not in backup.bucket
-        else "path",
-    }
-    if backup.kind == "volume":
-        keys = store_keys(secret)
-        return {**store, "repo1-s3-key": keys.name, "repo1-s3-key-secret": keys.secret}
-    if not _value(mounted, "access-key-id"):
-        return {**store, "repo1-s3-key-type": "web-id"}
-    return {**store, **{option: _needed(mounted, name) for option, name in S3_KEYS.items()}}
-
-
-def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
-    """Return the options that verify the repository's certificate. Without any, the public CAs are trusted."""
-    if settings.backup.kind == "volume":
-        if settings.tls.mode == "require" and settings.store_is_ours:
-            return {"repo1-storage-ca-file": str(ca_file(settings))}
-        # Another kube-flask installation's repository has an unknown CA. Skip verification, as the data is encrypted.
-        return {"repo1-storage-verify-tls": "n"}
-    if not (own := mounted / "ca.crt").exists():
-        return {}
-    # A CA file alone would replace the public CAs, also for the cloud's token service.
-    return {"repo1-storage-ca-file": str(own), "repo1-storage-ca-path": PUBLIC_CAS}
-
-
-def _needed(mounted: Path, name: str) -> str:
-    if not (value := _value(mounted, name)).strip():
-        raise SettingsError(f"the Secret of backup.credentials needs the key {name}")
-    return value
-
-
 class PgBackRest:
     """Runs pgBackRest with this instance's configuration. Methods raise CommandFailed, OSError and SettingsError.
 
@@ -283,18 +127,16 @@ class PgBackRest:
             if not (self._config.exists() and self._config.read_text() == text):
                 put(self._config, text)
 
-    def _refresh_keys(self) -> None:
-        """Put replaced access keys into the configuration. If that fails, the command runs with the former ones."""
-        if self._settings.backup.kind == "volume":
-            return
+    def refresh_credentials(self) -> None:
+        """Put replaced keys or a replaced CA into the configuration. If that fails, the former ones stay."""
         with _CONFIGURING, suppress(OSError, SettingsError):
             text = self._config.read_text()
-            if (current := with_current_keys(text, partial(_value, self._mounted))) != text:
+            if (current := with_current_credentials(text, self._settings, self._mounted)) != text:
                 put(self._config, current)
 
     def command(self, *words: str, lineage: str = "") -> list[str]:
         """Return the command line of a pgBackRest command."""
-        self._refresh_keys()
+        self.refresh_credentials()
         of = [f"--stanza={lineage}"] if lineage else []
         return ["pgbackrest", f"--config={self._config}", *of, *words]
 

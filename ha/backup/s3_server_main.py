@@ -6,7 +6,7 @@ import logging
 import threading
 from pathlib import Path
 
-from ha.backup.pgbackrest import passphrase, store_keys
+from ha.backup.repository_config import passphrase, store_keys
 from ha.backup.s3_server import Folder, Server
 from ha.base.periodic import PeriodicTask
 from ha.base.process import on_termination

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from ha.backup import pgbackrest
+from ha.backup import repository_config
 from ha.base.settings import SECRETS, Settings, SettingsError
 from ha.commands.missing_objects import EXPECTED, READABLE
 from ha.databases.declared import DeclaredSource, Role
@@ -50,11 +50,13 @@ class Held:
             # Nothing outside a pooler pod uses this password, so a new one is harmless.
             return {**self.passwords, PCP: (self.pcp_password or secrets.token_hex(24)).encode()}
         if kind == "passphrase":
-            password = self.backup.get(pgbackrest.PASSPHRASE) or self.passphrase
-            return {"user": b"backup", pgbackrest.PASSPHRASE: password} if password else {}
+            password = self.backup.get(repository_config.PASSPHRASE) or self.passphrase
+            return {"user": b"backup", repository_config.PASSPHRASE: password} if password else {}
         if kind == "credentials":
             return {
-                key: one for key, one in self.backup.items() if key not in ("user", pgbackrest.PASSPHRASE)
+                key: one
+                for key, one in self.backup.items()
+                if key not in ("user", repository_config.PASSPHRASE)
             }
         if kind == "certificate":
             return self.certificate
@@ -127,8 +129,10 @@ def _held(settings: Settings) -> Held:
         pcp_password, logins = str(sent.get(PCP, "")), dict(sent.get("logins", {}))
     except (ValueError, TypeError, AttributeError):
         raise SettingsError("standard input is not the output of `ha secrets export`") from None
-    saved = _read(settings.run / pgbackrest.SAVED_PASSPHRASE)
-    return Held(_files(SECRETS), _files(pgbackrest.MOUNTED), _files(tls.MOUNTED), saved, pcp_password, logins)
+    saved = _read(settings.run / repository_config.SAVED_PASSPHRASE)
+    return Held(
+        _files(SECRETS), _files(repository_config.MOUNTED), _files(tls.MOUNTED), saved, pcp_password, logins
+    )
 
 
 def _files(volume: Path) -> dict[str, bytes]:

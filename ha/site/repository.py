@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ha.backup.catalog import Backup, Span, Stanza
-from ha.backup.pgbackrest import FOLDER_DIGITS, PgBackRest, repository_path
+from ha.backup.pgbackrest import FOLDER_DIGITS, PgBackRest
 from ha.backup.recovery_target import parse_point
+from ha.backup.repository_config import repository_path
 from ha.base.process import CommandFailed
 from ha.postgres.wal.wal_names import Segment, segment_of
 from ha.site.claim import Claim, parse_claim

@@ -73,7 +73,7 @@ def _repository_path(settings: Settings) -> str:
 
 
 def backup_mounts(settings: Settings) -> list[k8s.VolumeMount]:
-    """Return the mount where ha/backup/pgbackrest.py reads the passphrase and the repository's keys."""
+    """Return the mount where ha/backup/repository_config.py reads the passphrase and the bucket's keys."""
     return [mount(NAME, FOLDER, read_only=True)] if settings.backup.kind != "none" else []
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ha.backup.pgbackrest import MOUNTED, PASSPHRASE
+from ha.backup.repository_config import MOUNTED, PASSPHRASE
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from synth.settings.load import load

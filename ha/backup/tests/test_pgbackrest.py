@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import configparser
 import json
+import shutil
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -11,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from ha.backup.catalog import Backup, Stanza, choose
-from ha.backup.pgbackrest import NEXT, SESSION, PgBackRest, configuration
+from ha.backup.pgbackrest import NEXT, SESSION, PgBackRest
 from ha.backup.recovery_target import RecoveryPoint
+from ha.backup.repository_config import configuration
 from ha.base.settings import Settings, SettingsError
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, segment_named
@@ -91,6 +93,40 @@ def test_a_users_ca_is_trusted_in_addition_to_the_public_ones(
     assert options["repo1-storage-ca-file"] == str(tmp_path / "ca.crt")
     assert options["repo1-storage-ca-path"] == "/etc/ssl/certs"
     assert "repo1-storage-verify-tls" not in options
+
+
+@pytest.mark.parametrize("lineage", [LINEAGE, ""])
+@pytest.mark.parametrize(
+    ("kind", "before", "after"),
+    [
+        ("gcs", {}, {"key.json": "{}"}),
+        ("s3", {}, {"access-key-id": "a", "secret-access-key": "b="}),
+        ("s3", {"ca.crt": "x"}, {}),
+        ("azure", {"account": "a", "key": "old=="}, {"account": "a", "key": "new==", "ca.crt": "x"}),
+    ],
+)
+def test_each_command_has_the_mounted_credentials(settings, tmp_path, lineage, kind, before, after):
+    own, mounted = replace(settings, backup=backup_settings(kind, bucket="b")), tmp_path / "mounted"
+
+    def mount(files):
+        shutil.rmtree(mounted, ignore_errors=True)
+        mounted.mkdir()
+        for name, text in {"password": "hidden", **files}.items():
+            (mounted / name).write_text(text)
+
+    def options(text):
+        parser = configparser.ConfigParser(interpolation=None)
+        parser.read_string(text)
+        return {name: dict(section) for name, section in parser.items()}
+
+    tool = PgBackRest(own, mounted)
+    mount(before)
+    tool.configure(lineage)
+    mount(after)
+    tool.command("info")
+    assert options((tool.folder / "pgbackrest.conf").read_text()) == options(
+        configuration(own, lineage, mounted)
+    )
 
 
 def test_without_a_passphrase_nothing_is_written(settings: Settings, tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ha.backup import pgbackrest
+from ha.backup import pgbackrest, repository_config
 from ha.backup.expiry import full_backups_to_keep
 from ha.backup.failure import failed
 from ha.backup.installation import Installation, Place
@@ -55,7 +55,7 @@ def repository(settings, bucket, new_database, monkeypatch):
         subprocess.run(resetwal, user="postgres" if os.getuid() == 0 else None, cwd="/", check=True)
 
     monkeypatch.setenv("PATH", f"{image_program('postgres', 'pgbackrest').parent}:{os.environ['PATH']}")
-    monkeypatch.setattr(pgbackrest, "HOME", "postgres")
+    monkeypatch.setattr(repository_config, "HOME", "postgres")
     monkeypatch.setattr(pgbackrest, "SESSION", {})
     with local_postgres(with_large_segments, "min_wal_size=32MB", "wal_keep_size=1GB") as postgres:
         s3 = backup_settings("s3", host="localhost", port=bucket.server.server_port, bucket="b", region="r")
@@ -88,6 +88,17 @@ def test_replaced_keys_are_used_and_deleted_ones_are_kept(repository, bucket):
     for name in ("access-key-id", "secret-access-key", "password"):
         (bucket.mounted / name).unlink()
     assert len(tool.stanza(LINEAGE).backups) == 1
+
+
+def test_keys_and_a_ca_that_are_added_later_are_used(repository, bucket):
+    tool, _ = repository
+    added = {file: file.read_text() for file in bucket.mounted.iterdir() if file.name != "password"}
+    for file in added:
+        file.unlink()
+    tool.configure(LINEAGE)
+    for file, text in added.items():
+        file.write_text(text)
+    assert tool.stanza(LINEAGE).archive
 
 
 def test_expiry_deletes_exactly_what_is_older_than_the_needed_backup(repository):

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ha.backup import pgbackrest
+from ha.backup import repository_config
 from ha.base.settings import Secrets, SettingsError
 from ha.commands import recover_secrets
 from ha.commands.recover_secrets import export, recover
@@ -40,7 +40,7 @@ class Pods:
             (folder / name).write_text(text)
         monkeypatch.setattr(recover_secrets, "SECRETS", folder / "secrets")
         monkeypatch.setattr(recover_secrets, "POOLER_LOGINS", folder / "logins.json")
-        monkeypatch.setattr(pgbackrest, "MOUNTED", folder / "backup")
+        monkeypatch.setattr(repository_config, "MOUNTED", folder / "backup")
         monkeypatch.setattr(tls, "MOUNTED", folder / "tls")
         self.instance = SimpleNamespace(secrets=Secrets(postgres_password="super"), run=folder)
         self.pooler = SimpleNamespace(secrets=Secrets(pcp_password="pcp"))
@@ -80,11 +80,11 @@ def test_the_deleted_secrets_come_back_with_the_same_values_and_no_other_is_prin
 
 def test_the_passphrase_outlasts_its_emptied_volume_and_is_never_made_up(pods, tmp_path):
     pods.deleted = {"main-backup"}
-    pgbackrest.save_passphrase(tmp_path, tmp_path / "backup")
+    repository_config.save_passphrase(tmp_path, tmp_path / "backup")
     (tmp_path / "backup" / "password").unlink()
-    pgbackrest.save_passphrase(tmp_path, tmp_path / "backup")
+    repository_config.save_passphrase(tmp_path, tmp_path / "backup")
     assert pods.recover() == (0, {"main-backup": BEFORE["main-backup"]}, "")
-    (tmp_path / pgbackrest.SAVED_PASSPHRASE).unlink()
+    (tmp_path / repository_config.SAVED_PASSPHRASE).unlink()
     code, values, said = pods.recover()
     assert (code, values) == (1, {})
     assert "do not have the values of the Secret main-backup" in said
