@@ -19,7 +19,7 @@ from synth.constructs.values import int_or_string
 from synth.settings import Settings
 from synth.settings.ports import PORT, RELAY_PORT
 
-__all__ = ["NAME", "add_move_forwarder", "forwarder_selector"]
+__all__ = ["NAME", "add_move_forwarder", "forwarder_selector", "may_have_forwarders"]
 
 NAME = "move-forwarder"
 TARGET_PORT = "postgresql"
@@ -28,6 +28,14 @@ PRUNE_LAST = {"argocd.argoproj.io/sync-options": "PruneLast=true"}
 """Otherwise Argo CD deletes these pods before it points the Service at the pooler pods."""
 DRAIN_S = 5
 """How long a terminating pod accepts sessions, because kube-proxy learns of its termination late."""
+GRACE_S = 300
+"""A terminating pod cannot see the transactions of an encrypted session. So it waits for the rollout of the pooler
+pods, which close their sessions between transactions."""
+
+
+def may_have_forwarders(settings: Settings) -> bool:
+    """Return whether forwarder pods can exist. They outlast `move`, whose removal generates the extra Service."""
+    return bool(settings.move.service_selector or settings.pgpool.extra_service)
 
 
 def forwarder_selector(settings: Settings) -> k8s.LabelSelector:
@@ -47,7 +55,13 @@ def add_move_forwarder(chart: Construct, settings: Settings) -> None:
     template = k8s.PodTemplateSpec(
         metadata=k8s.ObjectMeta(labels=labels, annotations=dict(pods.annotations) or None),
         spec=pod_spec(
-            settings, _container(settings), volumes=[], spread=[apart], pods=pods, is_stateless=True
+            settings,
+            _container(settings),
+            volumes=[],
+            spread=[apart],
+            grace_s=GRACE_S,
+            pods=pods,
+            is_stateless=True,
         ),
     )
     spec = k8s.DeploymentSpec(

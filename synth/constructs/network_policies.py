@@ -89,7 +89,8 @@ def _ingress_rules(settings: Settings) -> dict[str, list[Rule]]:
     forwarders = k8s.NetworkPolicyPeer(pod_selector=move_forwarder.forwarder_selector(settings))
     # The forwarders pass every session on, so without a policy any pod could reach the poolers through them.
     of_move: dict[str, list[Rule]] = {move_forwarder.NAME: [([PORT], clients)]}
-    return (of_move if settings.move.service_selector else {}) | {
+    has_forwarders = move_forwarder.may_have_forwarders(settings)
+    return (of_move if has_forwarders else {}) | {
         postgres.NAME: [
             ([PORT], [_platform_pods(settings, *agents, EXPORTER), *clients]),
             ([AGENT_PORT], [_platform_pods(settings, *agents, todo.NAME, restore_test.NAME), *monitoring]),
@@ -105,7 +106,7 @@ def _ingress_rules(settings: Settings) -> dict[str, list[Rule]]:
                     *_configured_peers(settings.pgpool.visible_ranges),
                 ],
             ),
-            ([RELAY_PORT], [forwarders] if settings.move.service_selector else []),
+            ([RELAY_PORT], [forwarders] if has_forwarders else []),
             ([AGENT_PORT], [_platform_pods(settings, *agents, todo.NAME), *monitoring]),
         ],
         backup_config.NAME: [([backup_config.PORT], [_platform_pods(settings, *archivers), *copies])],

@@ -10,7 +10,7 @@ from synth.constructs.agent_pod import agent_pod
 from synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
 from synth.constructs.headless_service import add_headless_service
 from synth.constructs.metadata import object_metadata, selector, selector_labels
-from synth.constructs.move_forwarder import add_move_forwarder
+from synth.constructs.move_forwarder import TARGET_PORT, add_move_forwarder, may_have_forwarders
 from synth.constructs.parts import as_usage_error
 from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
 from synth.constructs.pooler_services import (
@@ -92,25 +92,29 @@ def _add_extra_service(chart: Construct, settings: Settings) -> None:
     """Add the read-write Service once more, under the user's name for it. Raises UsageError."""
     with as_usage_error():
         check_extra_service(settings)
-    if settings.move.service_selector:
+    if settings.move.service_selector and not settings.move.keep_service:
         # The source's chart still has this Service, and the forwarder pods are in it.
         return
     name, meta = settings.pgpool.extra_service, object_metadata(settings, NAME)
     meta = k8s.ObjectMeta(
         name=name, namespace=meta.namespace, labels=meta.labels, annotations=meta.annotations
     )
-    k8s.KubeService(chart, "extra", metadata=meta, spec=_client_service(settings, _client_ports()))
+    # kube-proxy matches endpoints by the port's name. If that changed when this Service replaces the one of Bitnami's
+    # chart, connections would be refused until the endpoints have followed.
+    ports = _client_ports(TARGET_PORT) if name.endswith("-pgpool") else _client_ports()
+    k8s.KubeService(chart, "extra", metadata=meta, spec=_client_service(settings, ports))
 
 
-def _client_ports() -> list[k8s.ServicePort]:
+def _client_ports(first_name: str = "postgres") -> list[k8s.ServicePort]:
     return [
-        k8s.ServicePort(name=name, port=POOL_PORTS[name], target_port=named_port(name))
-        for name in ("postgres", "read", "pooled")
+        k8s.ServicePort(name=name, port=POOL_PORTS[target], target_port=named_port(target))
+        for name, target in ((first_name, "postgres"), ("read", "read"), ("pooled", "pooled"))
     ]
 
 
 def _relay_port(settings: Settings) -> list[k8s.ServicePort]:
-    return [k8s.ServicePort(name="move", port=RELAY_PORT)] if settings.move.source else []
+    is_used = settings.move.source or may_have_forwarders(settings)
+    return [k8s.ServicePort(name="move", port=RELAY_PORT)] if is_used else []
 
 
 def _container_ports(settings: Settings) -> dict[str, int]:

@@ -83,10 +83,14 @@ class Move:
     """The selector of the Service through which applications reach the source. Pods with these labels lead it here.
     While this is set, `pgpool.extra_service` is not generated.
     """
+    keep_service: Flag = False
+    """Generate `pgpool.extra_service` nevertheless. For going back, while the source's chart is still disabled."""
     create_owner: Flag = False
     """For an application that logs in as that user: create the databases' owners on the source, as its members."""
     probe_role: ProbeRole = ""
-    """The role of the source's probes. The switch renames it there, and creates a stand-in that cannot write."""
+    """The role of the source's probes, whose sessions from 127.0.0.1 do not delay the switch. Unless it is the user in
+    `from`, it is renamed there after the switch, and a stand-in that cannot write gets its name and password.
+    """
     switch: Flag = False
     """Switch as soon as the copy is equal and no client bypasses the pooler pods. Setting it restarts no pod."""
 
@@ -96,7 +100,7 @@ class Move:
                 self.secret or self.databases or self.service_selector or self.create_owner or self.switch
             )
             require(
-                not (is_used or self.probe_role or self.pause),
+                not (is_used or self.probe_role or self.pause or self.keep_service),
                 "from",
                 f"is missing; write for example {EXAMPLE}",
             )
@@ -143,10 +147,8 @@ class Move:
         require((self._keywords().get("sslmode"), tls_mode) != ("require", "disable"), "move.from", why)
         logins = list(logins)
         probing = [one for one in logins if one.name == self.probe_role and moving.keys() & one.databases]
-        why = (
-            "must be a declared role that can log in to a database that moves; the switch locks out no other"
-        )
-        require(bool(probing) or not self.probe_role, "move.probe_role", why)
+        why = "must be a declared role that can log in to a database that moves, or the user in move.from"
+        require(bool(probing) or self.probe_role in ("", self._keywords()["user"]), "move.probe_role", why)
         for login in logins:
             staying = [one for one in login.databases if one not in moving]
             require(

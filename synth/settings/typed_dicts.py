@@ -235,6 +235,7 @@ MoveDict = TypedDict("MoveDict", {
     "pause": bool,
     "allow_unlimited_slot": bool,
     "service_selector": Mapping[str, str],
+    "keep_service": bool,
     "create_owner": bool,
     "probe_role": str,
     "switch": bool,

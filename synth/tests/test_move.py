@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -31,6 +32,7 @@ def test_only_a_move_adds_its_key_to_ha_json() -> None:
 
 def test_the_probes_role_reaches_the_agent_only_if_it_is_set() -> None:
     assert ha_json(load(sets=[*VALID, "move.probe_role=shop"]))["move"]["probe_role"] == "shop"
+    assert ha_json(load(sets=[*VALID, "move.probe_role=postgres"]))["move"]["probe_role"] == "postgres"
     assert "probe_role" not in ha_json(load(sets=VALID))["move"]
 
 
@@ -150,3 +152,41 @@ def test_the_forwarder_joins_the_old_service_in_place_of_the_extra_service(tmp_p
     assert [rule["from"] for rule in guard["ingress"]] == [
         [{"podSelector": {"matchLabels": {"kube-flask/client": "true"}}}]
     ]
+
+
+def _pooler_objects(*sets: str) -> dict[tuple[str, str], Any]:
+    from cdk8s import Testing
+    from constructs import Construct
+
+    from synth.constructs.network_policies import add_network_policies
+    from synth.constructs.pgpool import add_pgpool
+
+    settings, chart = load(sets=["network.policies=all", *sets]), Testing.chart()
+    add_pgpool(chart, settings)
+    add_network_policies(Construct(chart, "policies"), settings)
+    return {(one["kind"], one["metadata"]["name"]): one.get("spec") for one in chart.to_json()}
+
+
+@pytest.mark.full
+def test_the_forwarders_keep_their_port_and_policies_when_the_move_is_removed() -> None:
+    extra = "pgpool.extra_service=old-pgpool"
+    during, after, never = _pooler_objects(*VALID, SELECTOR, extra), _pooler_objects(extra), _pooler_objects()
+    for needed in (
+        ("Service", "pgpool-rw"),
+        ("NetworkPolicy", "kube-flask-pgpool"),
+        ("NetworkPolicy", "kube-flask-move-forwarder"),
+    ):
+        assert during[needed] == after[needed] != never.get(needed)
+    assert after["Service", "old-pgpool"]["ports"][0] == {
+        "name": "postgresql",
+        "port": 5432,
+        "targetPort": "postgres",
+    }
+
+
+@pytest.mark.full
+def test_the_way_back_starts_the_forwarders_before_it_gives_up_the_service() -> None:
+    moving = *VALID, SELECTOR, "pgpool.extra_service=old-pgpool"
+    first, second = _pooler_objects(*moving, "move.keep_service=true"), _pooler_objects(*moving)
+    assert first.pop(("Service", "old-pgpool"))["selector"]["app.kubernetes.io/name"] == "pgpool"
+    assert first == second
