@@ -76,6 +76,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         default=1,
         help="how often the tests that measure downtime repeat their fault or switch",
     )
+    parser.addoption("--old-chart", type=Path, help="Bitnami's postgresql-ha chart, for e2e/bitnami")
+    for name in ("postgresql", "pgpool"):
+        parser.addoption(f"--old-{name}-image", metavar="REGISTRY/NAME:TAG", help="an image for that chart")
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -1,0 +1,104 @@
+"""Both ways to leave the real chart, under an application that writes all the time."""
+
+import time
+
+import pytest
+
+from e2e.bitnami.conftest import Prepare
+from e2e.bitnami.migration import Migration
+from e2e.bitnami.steps import add, remove, switch
+
+pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
+
+PROBES_FAIL_S = 100
+"""Longer than the chart's probes need to find an instance unready, or to restart it."""
+SLOW_S = 40
+"""Much longer than repmgr waits before it promotes a standby."""
+SLOW_SHUTDOWN = f"""
+pid=$(psql -qAtc "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+(
+    for _ in $(seq 30000); do grep -q stopping "$PGDATA/postmaster.pid" && break; sleep 0.01; done
+    kill -STOP $pid; sleep {SLOW_S}; kill -CONT $pid && touch /tmp/was-slow
+) >/dev/null 2>&1 &
+"""
+NOT_FOR_REPLICATION = (
+    "CREATE TABLE without_key AS SELECT n FROM generate_series(1, 1000) n",
+    "SELECT lo_from_bytea(4711, 'a large object')",
+)
+NOT_REPLICATED = "SELECT sum(n), encode(lo_get(4711), 'escape') FROM without_key"
+PICKY = (
+    "CREATE TABLE picky (n int CHECK (n > 0 OR coalesce(current_setting('picky.accepts', true), '') = 'all'))"
+)
+UNCOPYABLE_ROW = "SET picky.accepts = 'all'", "INSERT INTO picky VALUES (0)"
+
+
+def finish(migration: Migration) -> None:
+    remove(migration)
+    migration.assert_no_login_failed("add", "switch", "remove")
+
+
+@pytest.mark.parametrize("installed", ["alone", "dependency"])
+@pytest.mark.parametrize("instances", [2, 3])
+def test_online(prepare: Prepare, instances: int, installed: str) -> None:
+    is_dependency = installed == "dependency"
+    migration = prepare(
+        instances, is_dependency=is_dependency, helm_major=3 if is_dependency == (instances == 2) else 4
+    )
+    migration.install("online")
+    add(migration)
+    switch(migration)
+    finish(migration)
+
+
+def test_the_old_instances_stay_ready_after_the_switch(prepare: Prepare) -> None:
+    migration = prepare(2)
+    migration.install("online")
+    add(migration)
+    switch(migration)
+    switched = time.time()
+    with migration.step("stay"):
+        time.sleep(PROBES_FAIL_S)
+    assert [pod for at, pod in migration.watcher.unready if at > switched] == []
+    migration.assert_old_instances_undisturbed(migration.steps["add"][0])
+    finish(migration)
+
+
+def test_a_slow_restart_promotes_no_standby(prepare: Prepare) -> None:
+    migration = prepare(3)
+    migration.install("online")
+    add(migration)
+    old, primary = migration.old, migration.old.primary()
+    old.kubectl(*old.in_instance(primary, SLOW_SHUTDOWN))
+    switch(migration)
+    old.kubectl(*old.in_instance(primary, "test -e /tmp/was-slow"))
+    finish(migration)
+
+
+@pytest.mark.parametrize("instances", [2, 3])
+def test_pause(prepare: Prepare, instances: int) -> None:
+    migration = prepare(instances, user="postgres", helm_major=3 if instances == 2 else 4)
+    migration.install("pause", *NOT_FOR_REPLICATION)
+    started = migration.old.sql("SELECT pg_postmaster_start_time()")
+    add(migration)
+    switch(migration)
+    assert migration.old.sql("SELECT pg_postmaster_start_time()") == started
+    assert migration.new_sql(NOT_REPLICATED) == "500500|a large object"
+    finish(migration)
+
+
+def test_the_old_database_serves_again_after_a_failed_copy(prepare: Prepare) -> None:
+    migration = prepare(2, user="postgres")
+    migration.install("pause", PICKY)
+    add(migration)
+    migration.old.sql(*UNCOPYABLE_ROW)
+    with migration.step("failed-switch"):
+        assert "picky" in migration.follow("2", exits=1)
+    migration.assert_nothing_lost("old")
+    migration.assert_no_login_failed("failed-switch")
+
+    migration.old.sql("DELETE FROM picky")
+    with migration.step("switch"):
+        migration.run(f"kubectl -n {migration.old.namespace} exec postgres-0 -- ha move switch")
+    assert migration.status()["phase"] == "switched"
+    migration.assert_nothing_lost("new")
+    migration.assert_old_instances_undisturbed(migration.steps["add"][0])
