@@ -111,6 +111,7 @@ def test_the_manifests_and_a_client_of_the_construct():
     services = {name: one["spec"] for (kind, name), one in docs.items() if kind == "Service"}
     local = {name for name, spec in services.items() if spec.get("trafficDistribution") == "PreferSameNode"}
     assert local == {"a-pgpool-rw", "a-pgpool-ro", "old"}
+    assert services["a-pgpool-rw"]["ports"].pop()["name"] == "move"
     assert services["a-pgpool-rw"] == services["old"] | {"clusterIP": "10.96.0.54"}
     assert "old.shop.svc.cluster.local" in str(docs["CronJob", "a-certificates"])
     hosts = Declared.parse(docs["ConfigMap", "a-ha"]["data"]).roles["shop"].hosts
