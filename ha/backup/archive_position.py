@@ -10,15 +10,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ha.backup.catalog import Stanza
-from ha.postgres.wal.wal_names import Ancestor, Segment, history_name, segment_of
+from ha.postgres.limits.disk_space import DiskSpace
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, history_name, segment_of
 from ha.quorum.record import Epoch
 
-__all__ = ["KEPT", "ArchiveTerm", "end_of", "histories", "kept", "segment_at"]
+__all__ = ["KEPT", "ArchiveTerm", "end_of", "histories", "kept", "must_drop", "segment_at"]
 
 KEPT = 16
 """The number of segments that PostgreSQL keeps by default (wal_keep_size in kube-flask.conf)."""
 AHEAD = 8
 """The most segments that PostgreSQL is expected to write before the agent's next poll. They are kept as a margin."""
+MIN_FREE_PERCENT = 10
 
 
 @dataclass(frozen=True)
@@ -59,3 +61,14 @@ def kept(now: int, waiting: int) -> int:
     if waiting <= 1:
         return KEPT
     return now if now >= waiting + AHEAD else KEPT * (waiting // KEPT + 2)
+
+
+def must_drop(space: DiskSpace | None, count: int) -> bool:
+    """Return whether a volume is too full to keep `count` segments for the archive.
+
+    On a nearly full volume, the extra WAL may take half of the space above the switchover threshold. So a burst of
+    writes causes no gap in the archive, and an unreachable repository causes no switchover.
+    """
+    if space is None or not space.needs_warning or space.free * 100 >= space.size * MIN_FREE_PERCENT:
+        return False
+    return (count - KEPT) * SEGMENT_BYTES >= space.free - space.bound

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 
 import psycopg2
 
-from ha.backup.archive_position import KEPT, ArchiveTerm, end_of, histories, kept, segment_at
+from ha.backup.archive_position import KEPT, ArchiveTerm, end_of, histories, kept, must_drop, segment_at
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.installation_state import InstallationState
 from ha.backup.lineage_choice import LineageChoice
@@ -28,7 +28,7 @@ from ha.base.atomic_file import put
 from ha.base.logs import FailureLog
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
-from ha.postgres.limits.disk_space import DiskSpace, disk_space_of
+from ha.postgres.limits.disk_space import disk_space_of
 from ha.postgres.monitoring.status import Answers, NodeStatus, primary_of
 from ha.postgres.server import Server
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
@@ -60,8 +60,6 @@ BEAT_AFTER = 8
 Point-in-time recovery finds a time only by commit records, and an import in one transaction can fill hundreds of
 segments without any.
 """
-MIN_FREE_PERCENT = 10
-"""Unarchived WAL is dropped below this percentage of free space, if that is also so little that the status warns."""
 FILE = "wal-kept.conf"
 """The file in the run folder that sets wal_keep_size. kube-flask.conf includes it."""
 POLL_QUERY = """
@@ -94,10 +92,6 @@ class Poll:
     lsn: int
     timeline: int
     flushed: dict[str, int]
-
-
-def _is_short(space: DiskSpace | None) -> bool:
-    return space is not None and space.needs_warning and space.free * 100 < space.size * MIN_FREE_PERCENT
 
 
 def _keep(count: int) -> str:
@@ -165,11 +159,12 @@ class Archiving:
 
     def prepare(self) -> None:
         """Before PostgreSQL starts, have it keep all of its WAL until the agent knows how much of that is archived."""
-        # On a nearly full volume, PostgreSQL may need the space of its old WAL in order to start.
-        is_kept = self._settings.backup.on and not _is_short(disk_space_of(self._settings.volume))
-        numbers = segments(file.name for file in self._wal.glob("*")) if is_kept else []
+        numbers = segments(file.name for file in self._wal.glob("*")) if self._settings.backup.on else []
         self._oldest = min(numbers, default=0)
         self._kept = kept(KEPT, max(numbers, default=0) - self._oldest)
+        # On a nearly full volume, PostgreSQL may need the space of its old WAL in order to start.
+        if numbers and must_drop(disk_space_of(self._settings.volume), self._kept):
+            self._oldest, self._kept = 0, KEPT
         put(self._settings.run / FILE, _keep(self._kept))
 
     def begin_again(self, conflict: str = "") -> None:
@@ -428,10 +423,15 @@ class Archiving:
         if status.role not in ("primary", "standby"):
             return
         self._seen = self._seen or self._present
-        wanted = kept(self._kept, self._waiting(self._oldest or self._seen))
-        if wanted > KEPT and not pushing and _is_short(status.disk_space):
-            self._give_up()
-        elif wanted != self._kept:
+        waiting = self._waiting(self._oldest or self._seen)
+        wanted = kept(self._kept, waiting)
+        if wanted > KEPT and not pushing and must_drop(status.disk_space, wanted):
+            if waiting >= KEPT:
+                self._give_up()
+                return
+            # PostgreSQL keeps this much in any case, so nothing is lost yet.
+            wanted = KEPT
+        if wanted != self._kept:
             self._set_wal_keep_size(wanted)
 
     def _set_wal_keep_size(self, wanted: int) -> None:

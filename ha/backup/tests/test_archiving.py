@@ -310,13 +310,23 @@ def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary)
     assert primary.archiving.backlog == 0
 
 
-@pytest.mark.parametrize(("free_gb", "broken"), [(95, False), (5, True)])
-def test_a_large_volume_keeps_unarchived_wal_until_few_gigabytes_are_left(primary, free_gb, broken):
+@pytest.mark.parametrize(
+    ("free_gb", "size_gb", "present", "kept_mb", "broken"),
+    [
+        pytest.param(95, 1000, 1000, 16384, False, id="much space in bytes"),
+        pytest.param(4.5, 50, 37, 768, False, id="a burst on a nearly full volume"),
+        pytest.param(4.5, 50, 200, 256, True, id="a backlog that nears the switchover threshold"),
+        pytest.param(1, 50, 17, 256, False, id="no more than PostgreSQL keeps in any case"),
+        pytest.param(1, 50, 37, 256, True, id="below the switchover threshold"),
+    ],
+)
+def test_when_unarchived_wal_is_dropped(primary, free_gb, size_gb, present, kept_mb, broken):
     opened(primary)
     primary.tool.is_away = True
-    space = {"free_bytes": free_gb << 30, "size_bytes": 1000 << 30}
-    primary.status = replace(primary.status, lsn=37 * SEGMENT_BYTES, **space)
-    assert ("768MB" in primary.kept, primary.archiving.broken) == (not broken, broken)
+    space = {"free_bytes": int(free_gb * 2**30), "size_bytes": size_gb << 30}
+    primary.status = replace(primary.status, lsn=present * SEGMENT_BYTES, **space)
+    primary.archiving.prepare()
+    assert (primary.kept, primary.archiving.broken) == (f"wal_keep_size = '{kept_mb}MB'", broken)
 
 
 def test_a_new_primary_does_not_report_the_archive_of_its_earlier_data(primary):
