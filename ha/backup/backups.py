@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from typing import Any
@@ -17,8 +17,8 @@ import psycopg2
 from ha.backup.archive_index import ArchiveIndex
 from ha.backup.archiving import ArchiveTerm, Archiving
 from ha.backup.catalog import Backup, Stanza, newest_history, sound, stanza_of
-from ha.backup.completeness import Completeness, assess
-from ha.backup.expiry import full_backups_to_keep, oldest_needed
+from ha.backup.completeness import Completeness, assess, recovery_window
+from ha.backup.expiry import Expiry
 from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import began
 from ha.backup.pgbackrest import SESSION, failed
@@ -44,8 +44,11 @@ AGAIN_S, MAX_PAUSE_S = 60.0, 3600.0
 """The first and the longest pause after a failure."""
 READ_EVERY_S = 3600.0
 """How often the list of backups is read again. Reads can be rare, because only the primary changes the list."""
+SPACE_EVERY_S = 60.0
 NEW_LINEAGE_S = 7 * 86400
 """For how long a new lineage reports the ones that it has left behind. That may well have been deliberate."""
+MAX_NAMED = 5
+"""The status names only the newest of the damaged backups and of the lineages left behind, so that it stays small."""
 NO_SPACE = "the last backup is unusable, because the volume had no free space for the WAL written during it"
 NO_WAL = "the last backup is unusable, because the archive lacks some of the WAL written during it"
 LAST = "SELECT extract(epoch FROM max(at))::bigint FROM kube_flask.restore_tests"
@@ -75,7 +78,9 @@ class Backups:
         """What the repository had at the last read. A backup counts only once a read has shown all of its WAL."""
         self._index: ArchiveIndex | None = None
         self._read_at = 0.0
-        self._expiry_error, self._expire_at = "", 0.0
+        self._expiry = Expiry()
+        self._space: dict[str, int] | None = None
+        self._space_at = 0.0
         self._unfinished = ""
         """The type of the last backup, unless it has succeeded."""
         self._proven: int | None = None
@@ -116,7 +121,7 @@ class Backups:
         archiving, listing = self.archiving, self._current
         if archiving.term is None:
             return None
-        memory = self._voter.record
+        memory, keep_d = self._voter.record, self._schedule.keep_d
         stanza = listing.stanza if listing else Stanza("")
         newest, full = stanza.newest, stanza.newest_full
         return {
@@ -127,15 +132,18 @@ class Backups:
             "last": newest.ended if newest else None,
             "last_full": full.ended if full else None,
             "first": listing.first if listing else None,
-            "damaged": [backup.label for backup in stanza.backups if backup.damaged],
+            "damaged": [backup.label for backup in stanza.backups if backup.damaged][-MAX_NAMED:],
             "running": self._running or self._awaited,
             "proven": self._proven,
-            "left_behind": self._left_behind,
+            "left_behind": self._left_behind[-MAX_NAMED:],
             "not_continued": self._not_continued if listing else None,
             "request": self._last_request,
+            "space": self._space,
+            "keep_d": keep_d,
+            "window": listing and recovery_window(listing, keep_d, time.time(), is_broken=archiving.broken),
             # Archiving and backups usually fail for the same reason, so report it once.
             "error": "; ".join(
-                dict.fromkeys(filter(None, (archiving.error, self._error, self._expiry_error)))
+                dict.fromkeys(filter(None, (archiving.error, self._error, self._expiry.error)))
             ),
         }
 
@@ -186,8 +194,10 @@ class Backups:
             self._listing, self._asked = None, self._asked if term else ""
             # The next lineage has no backup at all, and must not wait out the failures of this one.
             self._failures, self._not_before, self._error = 0, 0.0, ""
-            self._index, self._expiry_error, self._expire_at, self._unfinished = None, "", 0.0, ""
+            self._index, self._expiry, self._unfinished = None, Expiry(), ""
+            self._space, self._space_at = None, 0.0
             return
+        self._check_space()
         if time.monotonic() < self._not_before and not self._hurries:
             return
         self._hurries = False
@@ -197,7 +207,8 @@ class Backups:
             listing = self._read(term, archiving.found)
         elif time.monotonic() - self._read_at > READ_EVERY_S or any(map(archiving.has, listing.awaited)):
             listing = self._read(term)
-        listing = self._expire(term, listing)
+        read, run = partial(self._read, term, None), partial(self._run_while_primary, term)
+        listing = self._expiry.run_once(archiving.tool, listing, self._schedule.keep_d, read, run)
         if listing.awaited and not (archiving.broken or listing.has_gap):
             return
         if kind := self._next_kind(listing):
@@ -208,43 +219,14 @@ class Backups:
 
     def _next_kind(self, listing: Completeness) -> str | None:
         """Return the type of the backup to make now, or None."""
-        broken, full_fails = self.archiving.broken or listing.has_gap, self._unfinished == "full"
-        kind = due(self._schedule, listing.stanza, time.time(), broken=broken, full_fails=full_fails)
+        broken = self.archiving.broken or listing.has_gap
+        kind = due(self._schedule, listing.stanza, time.time(), broken=broken, unfinished=self._unfinished)
         if kind == "incr" and self._asked == "full" and isinstance(self._outcome, str):
             # The request has been answered with an error, and its retries must not hold up the schedule.
             self._asked = ""
         # A due full backup outranks a request, because an incremental backup needs a full one as its base.
         kind = self._asked if self._asked and kind != "full" else kind
         return "full" if kind and not listing.has_base else kind
-
-    def _expire(self, term: ArchiveTerm, listing: Completeness) -> Completeness:
-        """Delete the expired backups and their WAL, and return the new listing. A failure holds up no backup."""
-        # pgBackRest takes a backup from its list before it deletes the files, so the list does not show a failure.
-        is_retry = bool(self._expiry_error)
-        is_due = is_retry or full_backups_to_keep(listing.stored, self._needed(listing))
-        if time.monotonic() < self._expire_at or not is_due:
-            return listing
-        tool, lineage = self.archiving.tool, self.archiving.lineage
-        self._expire_at, self._expiry_error = time.monotonic() + READ_EVERY_S, ""
-        try:
-            # Only a backup whose WAL this very read has listed may take the place of older ones.
-            needed = self._needed(listing)
-            listing = self._read(term, also=needed)
-            stored = tool.full_backups(lineage)
-            count = full_backups_to_keep(stored, needed) if self._needed(listing) == needed else None
-            if count := count or (len(stored) if is_retry else None):
-                log.info("decision expire backups: keeping the last %d full ones of %s", count, lineage)
-                self._run_while_primary(term, tool.expire(lineage, count))
-                listing = self._read(term)
-        except Abandoned as why:
-            log.info("gave up the expiry: %s", why)
-        except CommandFailed as error:
-            self._expiry_error = f"old backups cannot be deleted: {failed(error)}"
-            log.warning("%s", self._expiry_error)
-        return listing
-
-    def _needed(self, listing: Completeness) -> Backup | None:
-        return oldest_needed(listing.stanza.backups, self._schedule.keep_d, time.time())
 
     def _run_while_primary(self, term: ArchiveTerm, command: list[str]) -> None:
         """Run pgBackRest for as long as it makes progress. Raises CommandFailed and Abandoned."""
@@ -254,22 +236,33 @@ class Backups:
 
         if why := unwanted():
             raise Abandoned(why)
-        run_copy(command, beat=lambda: None, env=SESSION, unwanted=unwanted)
+        run_copy(command, beat=self._check_space, env=SESSION, unwanted=unwanted)
+
+    def _check_space(self) -> None:
+        """Ask the backup volume's server for its free space, if that is due. Archiving reports a silent server."""
+        if self._settings.backup.kind != "volume" or time.monotonic() < self._space_at:
+            return
+        self._space_at = time.monotonic() + SPACE_EVERY_S
+        try:
+            self._space = self.archiving.tool.space()
+        except (CommandFailed, OSError, ValueError):
+            self._space = None
 
     def _follow_schedule(self) -> None:
         new = rescheduled(self._schedule, self._declared())
         if new != self._schedule:
             # A shorter retention may be the remedy for a full repository.
-            self._schedule, self._not_before, self._expire_at = new, 0.0, 0.0
+            self._schedule, self._not_before = new, 0.0
+            self._expiry.hurry()
             values = (new.every_h, new.full_every_d, new.keep_d)
             log.info("backups are now made every %d h, in full every %d days, kept for %d days", *values)
 
     def _read(
-        self, term: ArchiveTerm, found: Stanza | None = None, also: Backup | None = None
+        self, term: ArchiveTerm, found: Stanza | None = None, also: Sequence[Backup] = ()
     ) -> Completeness:
         """Read the stanza, unless it is given as `found`, check its WAL, and read the time of the last restore test.
 
-        The WAL of the newest backups is always listed, and so is that of the backup `also`.
+        The WAL of the newest backups is always listed, and so is that of the backups `also`.
         """
         archiving = self.archiving
         tool, up_to = archiving.tool, archiving.archived.number if archiving.archived else 0
@@ -283,9 +276,10 @@ class Backups:
             raise OSError(why)
         if self._index is None or self._index.term is not term:
             self._index = ArchiveIndex(term)
-        needed = [range(one.first, one.last + 1) for one in (stanza.newest, stanza.newest_full, also) if one]
+        needed = [range(one.first, one.last + 1) for one in (stanza.newest, stanza.newest_full, *also) if one]
         runs = self._index.check(names, up_to, needed, partial(tool.segments_in, stanza))
         listing = assess(stanza, runs, up_to)
+        self._expiry.note(listing)
         self._compare_lineages(stanzas)
         self._listing, self._read_at = listing, time.monotonic()
         if isinstance(self._outcome, Backup) and self._outcome not in listing.usable:
@@ -315,7 +309,7 @@ class Backups:
         # Until the first checkpoint after a promotion, pg_control has the old timeline and pgBackRest refuses.
         with suppress(psycopg2.Error):
             self._server.query("CHECKPOINT")
-        earlier, owner = self._listing.usable if self._listing else (), self._installation.now
+        earlier, owner = self._listing.stored if self._listing else (), self._installation.now
         command = archiving.tool.backup(archiving.lineage, kind, owner=owner, continues=archiving.continues)
         self._unfinished = kind
         try:
@@ -326,7 +320,9 @@ class Backups:
             return
         else:
             log.info("backed up in %.0f s", time.monotonic() - begun)
-            self._record_backup(next((one for one in listing.usable if one not in earlier), None))
+            made = [one for one in listing.stored if one not in earlier]
+            self._expiry.note(listing, made)
+            self._record_backup(next((one for one in made if one in listing.usable), None))
         finally:
             self._running = ""
 

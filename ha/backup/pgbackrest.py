@@ -48,9 +48,11 @@ from ha.backup.lineage import began
 from ha.backup.recovery_target import RecoveryPoint, shown
 from ha.backup.repository_config import FOLDER, MOUNTED, configuration, store_keys, with_current_credentials
 from ha.backup.succession import History
+from ha.backup.volume_space import SPACE_OBJECT, parsed
 from ha.base.atomic_file import put
 from ha.base.process import run
 from ha.base.settings import Settings, SettingsError
+from ha.postgres.cloning.clone import run_copy
 from ha.postgres.sessions.platform_sessions import options
 from ha.postgres.version import program
 from ha.postgres.wal.wal_names import (
@@ -69,6 +71,8 @@ FOLDER_DIGITS = 16
 """pgBackRest stores a segment in a folder that is named for this many first digits of the segment's name."""
 SECONDS = 120
 """The timeout of every command but backups and restores; pgBackRest gives up by itself before that."""
+SPACE_S = 10
+"""The timeout of the request for the free space. It is short, because that also runs while a backup is watched."""
 COPIES = 8
 """The number of parallel processes of a restore. It can be high, because the instance serves no clients meanwhile."""
 AWAY = "[invalid]"
@@ -166,6 +170,14 @@ class PgBackRest:
         """Return the command that deletes all backups and WAL from before this many of the newest full backups."""
         retention = ("--repo1-retention-full-type=count", f"--repo1-retention-full={full_backups}")
         return ["nice", "-n", "15", *self.command(*retention, "expire", lineage=lineage)]
+
+    def discard(self, lineage: str, label: str) -> list[str]:
+        """Return the command that deletes one backup, and the incremental ones that are based on it."""
+        return ["nice", "-n", "15", *self.command(f"--set={label}", "expire", lineage=lineage)]
+
+    def space(self) -> dict[str, int]:
+        """Return the backup volume's `free` and `size` in bytes. The server of an earlier release has no answer."""
+        return parsed(self._run("--raw", "repo-get", SPACE_OBJECT, timeout_s=SPACE_S))
 
     def push(self, lineage: str, file: Path, timeout_s: float = SECONDS) -> None:
         """Archive a WAL segment or a timeline history file. A file that is already archived stays unchanged."""
@@ -382,12 +394,12 @@ class PgBackRest:
             return run(["sh", "-c", dump], timeout_s=SECONDS, beat=self._beat, env={"TZ": "UTC"})
 
     def forget(self, lineage: str) -> None:
-        """Delete a whole stanza permanently."""
+        """Delete a whole stanza permanently. That has no time limit, because it takes longer the more WAL there is."""
         self._run("stop", lineage=lineage)
         try:
             # Without --force, pgBackRest refuses while any PostgreSQL runs in that folder, even one of another lineage.
             data = f"--pg1-path={self._settings.volume / 'pgdata'}"
-            self._run("--force", data, "stanza-delete", lineage=lineage)
+            run_copy(self.command("--force", data, "stanza-delete", lineage=lineage), beat=self._beat)
         finally:
             self._run("start", lineage=lineage)
 

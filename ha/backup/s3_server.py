@@ -12,6 +12,7 @@ Only the operations that pgBackRest uses exist: https://docs.aws.amazon.com/Amaz
 from __future__ import annotations
 
 import contextlib
+import errno
 import hashlib
 import logging
 import os
@@ -30,6 +31,7 @@ from datetime import UTC, datetime
 from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from io import BufferedIOBase
+from itertools import islice
 from pathlib import Path
 from typing import IO, Any
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -38,8 +40,9 @@ from xml.sax.saxutils import escape
 
 from ha.backup.failure import STORE_FULL
 from ha.backup.signature import Keys, is_signed
+from ha.backup.volume_space import SPACE_OBJECT, described, fits
 from ha.base.atomic_file import sync_folder
-from ha.postgres.limits.disk_space import is_disk_full_error
+from ha.postgres.limits.disk_space import DiskSpace, disk_space_of, is_disk_full_error
 
 __all__ = ["Folder", "Server"]
 
@@ -54,6 +57,8 @@ KEEPALIVE_S = 5.0
 XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>'
 IDLE_UPLOAD_S = 3600.0
 """An upload that gets no part for this long was given up. pgBackRest sends parts of a few megabytes."""
+PAGE = 1000
+"""The most entries of a listing in one response, as in S3. The deletion of a lineage lists all of its WAL."""
 PARTS = ".parts"
 """The folder beside the buckets for uploads in progress. No bucket's name begins with a dot."""
 LENGTH = re.compile(r"[0-9]{1,18}")
@@ -122,30 +127,36 @@ class Folder:
             if folder.parent == self._root or not _removed(folder):
                 return
 
-    def entries(self, bucket: str, prefix: str, *, deep: bool) -> list[Entry]:
-        """List the objects that begin with `prefix`, by key; unless `deep`, a folder below it is one entry."""
+    def entries(self, bucket: str, prefix: str, after: str = "", *, deep: bool) -> Iterator[Entry]:
+        """Yield the objects that begin with `prefix`, by key and from behind the key `after`.
+
+        Unless `deep`, a folder below the prefix is one entry.
+        """
         above, _, begin = prefix.rpartition("/")
         folder = self.path(bucket, above) if above else self.path(bucket, "x").parent
-        return sorted(
-            self._walk(folder, f"{above}/" if above else "", begin, deep=deep), key=lambda each: each.key
-        )
+        return self._walk(folder, f"{above}/" if above else "", begin, after, deep=deep)
 
-    def _walk(self, folder: Path, above: str, begin: str, *, deep: bool) -> Iterator[Entry]:
+    def _walk(self, folder: Path, above: str, begin: str, after: str, *, deep: bool) -> Iterator[Entry]:
         try:
-            entries = list(os.scandir(folder))
+            found = [each for each in os.scandir(folder) if each.name.startswith(begin)]
         except (FileNotFoundError, NotADirectoryError):
             return
-        for each in entries:
-            key = above + each.name
-            if not each.name.startswith(begin):
+        by_key = {above + each.name + "/" * each.is_dir(): each for each in found}
+        for key, each in sorted(by_key.items()):
+            if key.endswith("/") and deep:
+                if key > after or after.startswith(key):
+                    yield from self._walk(Path(each.path), key, "", after, deep=True)
+            elif key <= after:
                 continue
-            if each.is_dir() and deep:
-                yield from self._walk(Path(each.path), f"{key}/", "", deep=True)
-            elif each.is_dir():
-                yield Entry(f"{key}/")
+            elif key.endswith("/"):
+                yield Entry(key)
             else:
                 with contextlib.suppress(FileNotFoundError):
                     yield Entry(key, each.stat().st_size, each.stat().st_mtime)
+
+    def space(self) -> DiskSpace:
+        """Return the free space and the size of the volume."""
+        return disk_space_of(self._root)
 
     def begin(self) -> str:
         """Begin a multipart upload, and return its id."""
@@ -160,6 +171,10 @@ class Folder:
                 if upload.is_dir() and time.time() - upload.stat().st_mtime > IDLE_UPLOAD_S:
                     shutil.rmtree(upload, ignore_errors=True)
 
+    def drop(self, upload: str) -> None:
+        """Delete the parts of an upload."""
+        shutil.rmtree(self.part(upload, "0").parent, ignore_errors=True)
+
     def part(self, upload: str, number: str) -> Path:
         """Return the file of one part of an upload. Raises S3Error when there is no such upload."""
         if not UPLOAD.fullmatch(upload) or not number.isdecimal() or not (self._parts / upload).is_dir():
@@ -169,11 +184,16 @@ class Folder:
     def join(self, upload: str, numbers: list[str], path: Path) -> None:
         """Make an object of these parts."""
         parts = [self.part(upload, number) for number in numbers]
-        with self.draft() as whole:
-            for part in parts:
-                with part.open("rb") as file:
-                    shutil.copyfileobj(file, whole, BLOCK)
-            self.keep(whole, path)
+        try:
+            with self.draft() as whole:
+                for part in parts:
+                    with part.open("rb") as file:
+                        shutil.copyfileobj(file, whole, BLOCK)
+                self.keep(whole, path)
+        except OSError as error:
+            if is_disk_full_error(error):
+                self.drop(upload)
+            raise
         shutil.rmtree(self._parts / upload, ignore_errors=True)
 
 
@@ -238,8 +258,12 @@ class Handler(BaseHTTPRequestHandler):
         match self.command:
             case "GET" if not key:
                 self._list(bucket, query)
+            case "GET" if key.endswith(f"/{SPACE_OBJECT}"):
+                self._send(200, described(self.folder.space()).encode())
             case "GET" | "HEAD":
                 self._get(self.folder.path(bucket, key))
+            case "PUT" if not fits(key, self._left, self.folder.space()):
+                self._refuse_for_space(key, query.get("uploadId"))
             case "PUT" if key and "uploadId" in query:
                 self._put(self.folder.part(query["uploadId"], query.get("partNumber", "")))
             case "PUT" if key:
@@ -257,6 +281,12 @@ class Handler(BaseHTTPRequestHandler):
                 self._respond(204)
             case _:
                 raise S3Error(405, "MethodNotAllowed")
+
+    def _refuse_for_space(self, key: str, upload: str | None) -> None:
+        """Answer as a full volume does. pgBackRest then gives the upload up, without deleting its parts."""
+        if upload:
+            self.folder.drop(upload)
+        raise OSError(errno.ENOSPC, "the remaining space is reserved", key)
 
     def _complete(self, upload: str, path: Path) -> None:
         """Join the parts of an upload. On a slow disk that takes longer than pgBackRest waits for a silent server.
@@ -289,8 +319,16 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.flush()
 
     def _list(self, bucket: str, query: dict[str, str]) -> None:
-        """List all objects in one response, whereas S3 would paginate after a thousand."""
-        entries = self.folder.entries(bucket, query.get("prefix", ""), deep="delimiter" not in query)
+        """List one page of objects. The token for the next page is this one's last key, in hexadecimal digits."""
+        try:
+            after = bytes.fromhex(query.get("continuation-token", "")).decode()
+        except ValueError:
+            raise S3Error(400, "InvalidArgument") from None
+        rest = self.folder.entries(bucket, query.get("prefix", ""), after, deep="delimiter" not in query)
+        entries = list(islice(rest, PAGE))
+        token = entries[-1].key.encode().hex() if next(rest, None) else ""
+        head = _xml_text("IsTruncated", "true" if token else "false")
+        head += token and _xml_text("NextContinuationToken", token)
         lines = [
             f"<CommonPrefixes>{_xml_text('Prefix', each.key)}</CommonPrefixes>"
             if each.key.endswith("/")
@@ -298,9 +336,7 @@ class Handler(BaseHTTPRequestHandler):
             f"<Size>{each.size}</Size></Contents>"
             for each in entries
         ]
-        self._respond(
-            200, f"<ListBucketResult><IsTruncated>false</IsTruncated>{''.join(lines)}</ListBucketResult>"
-        )
+        self._respond(200, f"<ListBucketResult>{head}{''.join(lines)}</ListBucketResult>")
 
     def _get(self, path: Path) -> None:
         try:
@@ -362,8 +398,10 @@ class Handler(BaseHTTPRequestHandler):
             pass
 
     def _respond(self, status: int, xml: str = "", tag: str = "") -> None:
+        self._send(status, f"{XML_DECLARATION}{xml}".encode() if xml else b"", tag)
+
+    def _send(self, status: int, body: bytes, tag: str = "") -> None:
         self._drain()
-        body = f"{XML_DECLARATION}{xml}".encode() if xml else b""
         self.send_response(status)
         if tag:
             self.send_header("ETag", tag)

@@ -12,6 +12,7 @@ from ha.base.settings import Backup
 __all__ = ["due", "rescheduled"]
 
 HOUR_S, DAY_S = 3600, 86400
+OVERDUE_S = HOUR_S
 RELOADED = ("every_h", "full_every_d", "keep_d")
 LOCATION = ("kind", "host", "port", "bucket", "path")
 
@@ -30,17 +31,21 @@ def rescheduled(settings: Backup, section: Mapping[str, Any]) -> Backup:
 
 
 def due(
-    settings: Backup, stanza: Stanza, now: float, *, broken: bool = False, full_fails: bool = False
+    settings: Backup, stanza: Stanza, now: float, *, broken: bool = False, unfinished: str = ""
 ) -> str | None:
     """Return pgBackRest's type for the backup that is due now, or None if none is.
 
     `broken` means that the WAL since the last backup has a gap, so a new backup is needed at once.
-    `full_fails` means that the last full backup failed. An incremental one may still succeed, so it goes first if due.
+    `unfinished` is the type of this primary's last backup, unless that has succeeded.
+
+    While full backups do not finish, an incremental one may still succeed, so it goes first if due. A new primary sees
+    that by an overdue backup: each of its predecessors may have begun the full one again.
     """
     full, newest = stanza.newest_full, stanza.newest
     if full is None or newest is None:
         return "full"
-    is_any_due = broken or now - newest.ended >= settings.every_h * HOUR_S
+    late_s = now - newest.ended - settings.every_h * HOUR_S
+    is_any_due, full_fails = broken or late_s >= 0, unfinished == "full" if unfinished else late_s > OVERDUE_S
     if now - full.ended >= settings.full_every_d * DAY_S and not (full_fails and is_any_due):
         return "full"
     return "incr" if is_any_due else None

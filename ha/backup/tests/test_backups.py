@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -15,7 +16,7 @@ from ha.backup.archiving import ArchiveTerm
 from ha.backup.backups import Backups
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.failure import failed
-from ha.backup.lineage import began
+from ha.backup.lineage import began, mint
 from ha.backup.report import warnings
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
@@ -62,6 +63,8 @@ class Primary:
         """The segments that the archive lacks, or has only from another history."""
         self.other: list[str] = []
         monkeypatch.setattr(archiving.tool, "names", self.listing)
+        self.free = 5
+        monkeypatch.setattr(archiving.tool, "space", lambda: {"free": self.free, "size": 9})
         monkeypatch.setattr(archiving.tool, "_list", lambda _: {})
         monkeypatch.setattr(world.postgres, "query", lambda *_, **__: [(None,)])
         monkeypatch.setattr(tested, "run_copy", self.copy)
@@ -70,9 +73,13 @@ class Primary:
         self, command: list[str], *, beat: Any, env: dict[str, str], unwanted: Callable[[], str | None]
     ) -> str:
         assert "statement_timeout=0" in env["PGOPTIONS"]
+        if command[-2].startswith("--set="):
+            self.there = [one for one in self.there if f"--set={one.label}" != command[-2]]
+            return ""
         if "expire" in command:
             return self.expire(int(command[-2].partition("=")[2]))
         self.ends(unwanted)
+        beat()
         self.command = command
         self.calls.append(
             " ".join(
@@ -84,7 +91,7 @@ class Primary:
         )
         self.there.append(
             Backup(
-                f"x{len(self.there) or ''}",
+                f"x{len(self.calls) - 1 or ''}",
                 "--type=full" in command,
                 int(time.time()) + len(self.there),
                 first=self.first,
@@ -402,7 +409,8 @@ def test_an_expiry_that_failed_halfway_is_finished(primary, world, monkeypatch):
 
 
 def test_an_incremental_backup_is_made_while_full_ones_fail(primary, world):
-    primary.there, well, primary.ends = aged(8), primary.ends, fail
+    primary.there, well, primary.ends = aged(7, 1), primary.ends, fail
+    primary.there[1] = replace(primary.there[1], label="1F_2I", full=False)
     primary.backups.tick()
     primary.ends = well
     world.sleep(60)
@@ -433,3 +441,76 @@ def test_the_last_backup_without_corrupt_pages_does_not_expire(primary, damaged,
     primary.there = [replace(one, damaged=one.label[0] in damaged) for one in aged(29, 22, 15, 0)]
     primary.backups.tick()
     assert [one.label for one in primary.there] == [f"{number}F" for number in kept]
+
+
+def test_a_new_primary_catches_up_with_an_incremental_backup_before_the_full_one(primary):
+    """While the primary changes faster than a full backup takes, no backup would be made otherwise."""
+    primary.there = aged(8)
+    for _ in range(2):
+        primary.backups.tick()
+    assert [one.split()[1] for one in primary.calls] == ["--type=incr", "--type=full"]
+
+
+def test_retries_that_lose_their_wal_do_not_pile_up(primary, world):
+    primary.there, primary.missing = aged(7.01), {9}
+    primary.declared["every_h"] = 168
+    for _ in range(6):
+        primary.backups.tick()
+        world.sleep(tested.MAX_PAUSE_S)
+    assert len(primary.calls) == 6
+    assert [one.label for one in primary.there] == ["1F", "x4", "x5"]
+
+
+def test_backups_that_once_were_complete_stay_while_their_wal_is_missing(primary, world):
+    for primary.first in (7, 8, 9):
+        primary.backups.request("full")
+        primary.backups.tick()
+    primary.missing, primary.ends = {7, 8, 9}, fail
+    for _ in range(2):
+        world.sleep(tested.READ_EVERY_S + 1)
+        primary.backups.tick()
+    assert (primary.backups.status["last"], len(primary.there)) == (None, 3)
+
+
+def test_the_status_stays_small_with_a_year_of_damaged_backups(primary):
+    primary.there = [replace(*aged(0), label=f"{day:03}F", damaged=True) for day in range(365)]
+    primary.backups.tick()
+    assert primary.backups.status["damaged"] == ["360F", "361F", "362F", "363F", "364F"]
+
+
+def test_the_free_space_is_read_during_a_backup_and_during_the_back_off(primary, world):
+    def fill(_):
+        primary.free = 3
+        world.sleep(tested.SPACE_EVERY_S)
+
+    primary.ends = fill
+    primary.backups.tick()
+    assert primary.backups.status["space"] == {"free": 3, "size": 9}
+    for _ in range(3):
+        primary.backups._record_failure("full")
+    primary.free = 1
+    world.sleep(tested.SPACE_EVERY_S)
+    primary.backups.tick()
+    assert primary.backups.status["space"]["free"] == 1
+
+
+@pytest.mark.parametrize(
+    ("lineage_d", "days", "missing", "window_d", "short"),
+    [
+        pytest.param(3, (), (), None, False, id="before the first backup"),
+        pytest.param(3, (2.9, 0), (), 2.9, False, id="a young lineage"),
+        pytest.param(14.5, (13.9, 0), (), 13.9, False, id="a slow first backup"),
+        pytest.param(365, (15, 8, 0), (), 15, False, id="an old one"),
+        pytest.param(365, (8, 0), (), 8, True, id="the bucket has deleted a backup"),
+        pytest.param(3, (2.9, 1, 0), (1,), 1, True, id="the first backup lacks its WAL"),
+        pytest.param(365, (22, 15, 8, 0), (1,), 15, False, id="a gap before the window"),
+        pytest.param(365, (15, 8, 0), (5,), None, True, id="a gap since the last backup"),
+    ],
+)
+def test_the_status_has_the_real_recovery_window(primary, lineage_d, days, missing, window_d, short):
+    primary.backups.archiving.lineage = mint(datetime.fromtimestamp(time.time() - lineage_d * 86400, UTC))
+    primary.there, primary.missing, primary.ends = aged(*days), set(missing), fail
+    primary.backups.tick()
+    window = primary.backups.status["window"]
+    covered_d = window["from"] and round((time.time() - window["from"]) / 86400, 1)
+    assert (covered_d, window["short"]) == (window_d, short)

@@ -250,7 +250,14 @@ HOUR = 3600
         pytest.param(STANZA, 5100 + 23 * HOUR, False, None, id="too early"),
         pytest.param(STANZA, 5100 + 24 * HOUR, False, "incr", id="a day later"),
         pytest.param(STANZA, 5100, True, "incr", id="WAL was lost"),
-        pytest.param(STANZA, 1100 + 7 * 24 * HOUR, False, "full", id="a week later"),
+        pytest.param(STANZA, 1100 + 7 * 24 * HOUR, False, "incr", id="after a week without a backup"),
+        pytest.param(
+            replace(STANZA, backups=(*STANZA.backups, Backup("I", False, 1100 + 6 * 24 * HOUR))),
+            1100 + 7 * 24 * HOUR,
+            False,
+            "full",
+            id="a week later",
+        ),
     ],
 )
 def test_which_backup_is_due(stanza: Stanza, now: int, broken: bool, kind: str | None) -> None:

@@ -6,6 +6,7 @@ import errno
 import hashlib
 import http.client
 import os
+import re
 import ssl
 import threading
 import time
@@ -113,6 +114,25 @@ def test_a_list_shows_one_level_or_all(client: Client) -> None:
     assert begun.count("<Key>") == 1
     assert client.ask("GET", "/lists/", query="list-type=2&prefix=archive%2F")[1].count(b"<Key>") == 4
     assert client.ask("GET", "/lists/", query="list-type=2&prefix=none%2F")[1].count(b"<Key>") == 0
+
+
+@pytest.mark.parametrize(
+    ("delimiter", "expected"),
+    [("", ["a.b", "a/1", "a/2", "a/c/1", "a0", "b/1"]), ("delimiter=%2F&", ["a.b", "a/", "a0", "b/"])],
+)
+def test_a_list_has_pages(client, monkeypatch, delimiter, expected):
+    monkeypatch.setattr(s3_server, "PAGE", 1)
+    for name in ("b/1", "a0", "a/c/1", "a/2", "a/1", "a.b"):
+        client.ask("PUT", f"/pages/{name}", b"x")
+    found, token = [], ""
+    for _ in expected:
+        page = client.ask("GET", "/pages/", query=f"continuation-token={token}&{delimiter}list-type=2")[
+            1
+        ].decode()
+        found += re.findall(r"<(?:Key|Prefix)>(.*?)<", page)
+        token = page.partition("<NextContinuationToken>")[2].partition("<")[0]
+    assert (found, token) == (expected, "")
+    assert client.ask("GET", "/pages/", query="continuation-token=other&list-type=2")[0] == 400
 
 
 def test_a_deleted_object_leaves_no_empty_folder(client: Client) -> None:

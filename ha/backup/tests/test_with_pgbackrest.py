@@ -1,16 +1,21 @@
-"""Replaced keys, listing and expiry with the real pgBackRest and PostgreSQL, and the built-in S3 server."""
+"""Keys, listing, expiry and a full volume with the real pgBackRest and PostgreSQL, and the built-in S3 server."""
 
 import os
 import ssl
 import subprocess
 import threading
+import time
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
-from ha.backup import pgbackrest, repository_config
-from ha.backup.expiry import full_backups_to_keep
+from ha.backup import pgbackrest, repository_config, s3_server
+from ha.backup.archive_index import ArchiveIndex
+from ha.backup.archive_position import ArchiveTerm
+from ha.backup.completeness import assess
+from ha.backup.expiry import Expiry, full_backups_to_keep
 from ha.backup.failure import failed
 from ha.backup.installation import Installation, Place
 from ha.backup.pgbackrest import PgBackRest
@@ -20,12 +25,25 @@ from ha.backup.signature import Keys
 from ha.base.process import CommandFailed, run
 from ha.base.tests.test_settings import backup_settings
 from ha.net import certificate_reload
+from ha.postgres.limits.disk_space import disk_space_of
+from ha.postgres.wal.wal_names import Segment
 from ha.tests.image_programs import image_program
 from ha.tests.local_postgres import BINARIES, local_postgres
 
 pytestmark = [pytest.mark.full, pytest.mark.backup]
 
 LINEAGE, OWNER = "20261218-210405-3f9c", Installation("ours", Place("kube-flask/postgres"))
+
+
+@pytest.fixture
+def small_volume(tmp_path):
+    """Put the repository on a file system of its own. A test must request this before `repository`."""
+    if os.getuid():
+        pytest.skip("mounting a file system needs root")
+    (volume := tmp_path / "store").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", volume], check=True)
+    yield volume
+    subprocess.run(["umount", "--lazy", volume], check=True)
 
 
 @pytest.fixture
@@ -66,13 +84,17 @@ def repository(settings, bucket, new_database, monkeypatch):
         monkeypatch.setenv("PGBACKREST_PG1_PATH", str(data))
         tool.create(LINEAGE)
 
-        def back_up(kind):
-            run(tool.backup(LINEAGE, kind, owner=OWNER), timeout_s=120)
+        def archive():
             [(current,)] = postgres.query("SELECT pg_walfile_name(pg_switch_wal())")
             for file in sorted((data / "pg_wal").glob("0*")):
                 if file.name <= current:
                     tool.push(LINEAGE, file)
 
+        def back_up(kind):
+            run(tool.backup(LINEAGE, kind, owner=OWNER), timeout_s=120)
+            archive()
+
+        back_up.archive, back_up.postgres = archive, postgres
         yield tool, back_up
 
 
@@ -128,3 +150,65 @@ def test_expiry_counts_a_full_backup_that_was_interrupted_before_it_was_listed(r
     # pgBackRest has listed the third backup, which must not take the place of the needed one.
     kept, _ = tool.stanza(LINEAGE).backups
     assert kept == needed
+
+
+def test_a_backup_that_does_not_fit_leaves_space_for_wal_and_for_the_expiry(
+    small_volume, repository, monkeypatch
+):
+    tool, back_up = repository
+    monkeypatch.setenv("PGBACKREST_JOB_RETRY", "0")
+    # Many small objects take the volume's last bytes, as the files of a large database do.
+    monkeypatch.setenv("PGBACKREST_REPO1_BUNDLE_SIZE", "1MiB")
+    back_up("full")
+    back_up("full")
+    (small_volume / "other").write_bytes(bytes(disk_space_of(small_volume).free - (3 << 20)))
+    with pytest.raises(CommandFailed) as refused:
+        back_up("full")
+    assert "the backup repository is full" in failed(refused.value)
+    assert tool.space() == {"free": pytest.approx(2.5 * 2**20, abs=2**19), "size": 40 << 20}
+    back_up.archive()
+
+    (small_volume / "more").write_bytes(bytes(disk_space_of(small_volume).free - (100 << 10)))
+    back_up.postgres.query("CREATE TABLE later ()")
+    with pytest.raises(CommandFailed, match="StorageFull"):
+        back_up.archive()
+    run(tool.expire(LINEAGE, 1), timeout_s=120)
+    back_up.archive()
+    assert len(tool.stanza(LINEAGE).backups) == 1
+
+
+def test_only_a_superseded_backup_that_never_had_its_wal_is_discarded(repository, tmp_path):
+    tool, back_up = repository
+    for kind in ("full", "full", "full", "incr", "full"):
+        back_up(kind)
+    good, failure, base, incremental, newest = made = tool.stanza(LINEAGE).backups
+    for lost in (failure, base, newest):
+        next((tmp_path / "store").rglob(f"{Segment(lost.first, 1).name}-*")).unlink()
+
+    def read(also):
+        stanza, index = tool.stanza(LINEAGE), ArchiveIndex(ArchiveTerm(0, 1, (), 0))
+        runs = index.check(tool.names(stanza), newest.last, [], partial(tool.segments_in, stanza))
+        return assess(stanza, runs, newest.last)
+
+    expiry, listing, wal = Expiry(), read(()), tool.segments_since(tool.stanza(LINEAGE), 0)
+    expiry.note(listing, made)
+    listing = expiry.run_once(tool, listing, 14, read, partial(run, timeout_s=120))
+    assert (listing.stored, expiry.error) == ((good, base, incremental, newest), "")
+    assert tool.segments_since(listing.stanza, 0) == wal
+
+
+def test_a_lineage_is_deleted_however_long_that_takes(repository, tmp_path, monkeypatch):
+    tool, back_up = repository
+    back_up("full")
+    delete = Folder.delete
+
+    def slowly(folder, path):
+        time.sleep(3 * (path.name == "backup.manifest"))
+        delete(folder, path)
+
+    monkeypatch.setattr(Folder, "delete", slowly)
+    monkeypatch.setattr(s3_server, "PAGE", 2)
+    monkeypatch.setitem(PgBackRest._run.__kwdefaults__, "timeout_s", 2.5)
+    monkeypatch.delenv("PGBACKREST_PG1_PATH")
+    tool.forget(LINEAGE)
+    assert [file for file in (tmp_path / "store").rglob("*") if file.is_file()] == []
