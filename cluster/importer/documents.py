@@ -13,28 +13,32 @@ from synth.settings.files import NO_BREAK_SPACE, LimitedLoader, read_text
 from synth.settings.input_limits import TOO_DEEP
 from synth.settings.sources import UsageError
 
-__all__ = ["is_object", "parse_values", "read_documents"]
+__all__ = ["is_object", "parse_documents", "parse_values", "read_content", "read_documents"]
 
 
-def read_documents(file: Path) -> list[Mapping[Any, Any]]:
-    """Return the YAML documents of a file, with the items of a Kubernetes list in its place. Raises UsageError."""
+def read_content(file: Path) -> str:
+    """Return the text of a file. Raises UsageError."""
     try:
-        content = read_text(file)
+        return read_text(file)
     except OSError as error:
         raise UsageError(f"{file}: cannot be read ({error.strerror})") from None
     except UnicodeDecodeError:
         raise UsageError(f"{file}: is not text in UTF-8 or UTF-16; save it as UTF-8") from None
     except UsageError as error:
         raise UsageError(f"{file}: {error}") from None
+
+
+def read_documents(file: Path, *, opens_lists: bool = True) -> list[Mapping[Any, Any]]:
+    """Return the YAML documents of a file, with the items of a Kubernetes list in its place. Raises UsageError."""
     found: list[Mapping[Any, Any]] = []
-    for one in _parse(content, str(file)):
-        found += map(mapping, items(one.get("items"))) if one.get("kind") == "List" else [one]
+    for one in parse_documents(read_content(file), str(file)):
+        found += map(mapping, items(one.get("items"))) if opens_lists and one.get("kind") == "List" else [one]
     return found
 
 
 def parse_values(content: Any, origin: str) -> Mapping[Any, Any]:
     """Return the values that a manifest embeds as text. Raises UsageError."""
-    return merged(*_parse(content, origin)) if isinstance(content, str) else mapping(content)
+    return merged(*parse_documents(content, origin)) if isinstance(content, str) else mapping(content)
 
 
 def is_object(document: Mapping[Any, Any]) -> bool:
@@ -42,7 +46,8 @@ def is_object(document: Mapping[Any, Any]) -> bool:
     return {"apiVersion", "kind", "metadata"} <= document.keys()
 
 
-def _parse(content: str, origin: str) -> list[Mapping[Any, Any]]:
+def parse_documents(content: str, origin: str) -> list[Mapping[Any, Any]]:
+    """Return the YAML documents of a text. Raises UsageError."""
     if match := NO_BREAK_SPACE.search(content):
         line = content.count("\n", 0, match.end()) + 1
         raise UsageError(f"{origin}: line {line} has a no-break space after its key; write a normal space")

@@ -9,17 +9,24 @@ from typing import Any
 
 from cluster.importer import workloads
 from cluster.importer.documents import is_object, read_documents
-from cluster.importer.gitops import Declared, declared_releases
+from cluster.importer.gitops import FLUX, Declared, Fetch, declared_releases, flux_values
+from cluster.importer.old_chart import LocalChart
 from cluster.importer.other_tools import LIVE, advice_for_document, advice_for_file
 from cluster.importer.release import CHART, Release
 from cluster.importer.subchart import TOP, find_key, values_at
 from cluster.importer.values import at, items, merged, text
 from synth.settings.sources import UsageError
 
-__all__ = ["release_in"]
+__all__ = ["chart_folder", "release_in", "values_in"]
 
 
-def release_in(files: Sequence[Path], name: str = "", namespace: str = "", key: str | None = None) -> Release:
+def release_in(
+    files: Sequence[Path],
+    name: str = "",
+    namespace: str = "",
+    key: str | None = None,
+    local: LocalChart | None = None,
+) -> Release:
     """Return the release that the files describe. The other arguments are the options. Raises UsageError."""
     documents, advice = _documents(files)
     objects = [one for one in documents if is_object(one)]
@@ -33,7 +40,9 @@ def release_in(files: Sequence[Path], name: str = "", namespace: str = "", key: 
             Declared(origin)
         ]
         declared = [one for one in declared if one.name == name] or declared
-        chart = merged(*map(_chart_beside, reversed(files)))
+        chart = local.document("Chart.yaml") if local else _chart_beside(files)
+        if local and local.is_parent:
+            layers = [local.document("values.yaml"), *layers] if layers or not declared[0].files else []
         found = [
             release for one in declared if (release := _release(one, layers, chart, key, len(declared) == 1))
         ]
@@ -49,7 +58,26 @@ def release_in(files: Sequence[Path], name: str = "", namespace: str = "", key: 
             f"{origin}: has no values of Bitnami's postgresql-ha chart; add its parent chart's values.yaml, name their "
             f"place with --key (`{TOP}` for the top), or {LIVE}"
         )
-    return replace(found[0], name=name or found[0].name, namespace=namespace or found[0].namespace)
+    with_values = [file for file in files if not all(map(is_object, read_documents(file)))]
+    return replace(
+        found[0],
+        name=name or found[0].name,
+        namespace=namespace or found[0].namespace,
+        values_file=with_values[-1] if with_values else None,
+    )
+
+
+def values_in(files: Sequence[Path], name: str, fetch: Fetch) -> dict[Any, Any]:
+    """Return all values with which Argo CD or Flux renders the release. Raises UsageError."""
+    documents, _ = _documents(files)
+    layers = [one for one in documents if not is_object(one)]
+    declared = list(declared_releases([one for one in documents if is_object(one)]))
+    declared = [one for one in declared if one.name == name] or declared
+    if not declared:
+        return merged(*layers)
+    # An Application can have further sources, such as a folder of plain manifests.
+    found = max(declared, key=lambda one: bool(one.values or one.files))
+    return flux_values(found, fetch) if found.kind == FLUX else merged(*layers, found.values)
 
 
 def _documents(files: Sequence[Path]) -> tuple[list[Mapping[Any, Any]], list[str]]:
@@ -112,7 +140,8 @@ def _release(
         declared.namespace,
         key,
         chart_name=key.rpartition(".")[2] or CHART,
-        version=versions.get(key, "") if key else declared.version if is_chart else own_version,
+        version=versions.get(key, "") if key else own_version or (declared.version if is_chart else ""),
+        declared=declared if declared.kind else None,
         notes=_notes(declared, is_subchart=bool(key), has_defaults=bool(versions)),
     )
 
@@ -121,13 +150,18 @@ def _notes(declared: Declared, *, is_subchart: bool, has_defaults: bool) -> tupl
     notes = [f"The Secret {one} holds more values, which were not read." for one in declared.secrets]
     if is_subchart and not has_defaults:
         notes.append(
-            "The parent chart's own values.yaml may set the user, the database and more. Unless you gave it as the "
-            f"first file, do so (`helm show values CHART`), or {LIVE}."
+            "The parent chart's own values.yaml may set the user, the database and more. Name that chart with "
+            f"--chart, or {LIVE}."
         )
     return tuple(notes)
 
 
-def _chart_beside(file: Path) -> Mapping[Any, Any]:
-    """Return the Chart.yaml that belongs to a chart's own values.yaml. It gives the subchart's alias and version."""
-    chart = file.parent / "Chart.yaml"
-    return merged(*read_documents(chart)) if file.name == "values.yaml" and chart.is_file() else {}
+def chart_folder(files: Sequence[Path]) -> Path | None:
+    """Return the folder of the chart whose own values.yaml is among the files."""
+    own = (one.parent for one in files if one.name == "values.yaml" and one.with_name("Chart.yaml").is_file())
+    return next(own, None)
+
+
+def _chart_beside(files: Sequence[Path]) -> Mapping[Any, Any]:
+    """Return the Chart.yaml of that folder. It gives the subchart's alias and version."""
+    return merged(*read_documents(folder / "Chart.yaml")) if (folder := chart_folder(files)) else {}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -12,7 +12,11 @@ from cluster.importer.values import at, child, items, mapping, merged, nested, t
 from synth.settings.input_limits import MAX_DEPTH, TOO_DEEP
 from synth.settings.sources import UsageError
 
-__all__ = ["Declared", "declared_releases"]
+__all__ = ["ARGO_CD", "FLUX", "Declared", "Fetch", "declared_releases", "flux_values"]
+
+ARGO_CD, FLUX = "Application", "HelmRelease"
+Fetch = Callable[[str, str, str], Mapping[str, str]]
+"""Returns the data of a ConfigMap or Secret in the cluster, given its kind, name and namespace."""
 
 
 @dataclass(frozen=True)
@@ -29,16 +33,34 @@ class Declared:
     """Files and ConfigMaps with further values, which the inline values override."""
     secrets: tuple[str, ...] = ()
     """Secrets with further values."""
+    object: str = ""
+    """`KIND/NAME/NAMESPACE` of the object that declares the release."""
+    source: str = "spec"
+    """The dotted key of `spec` in that object."""
+    spec: Mapping[Any, Any] = field(default_factory=dict)
+    """The source of an Application, or the spec of a HelmRelease."""
+    is_in_git: bool = False
+    """Whether the chart is a folder in a Git repository."""
+
+    @property
+    def kind(self) -> str:
+        """ARGO_CD, FLUX, or nothing for values files."""
+        return self.object.partition("/")[0]
 
 
 def declared_releases(documents: Sequence[Mapping[Any, Any]]) -> Iterator[Declared]:
     """Yield the releases that these Kubernetes objects declare. Raises UsageError."""
     documents = _with_patches(documents)
     for one in documents:
-        if one["kind"] == "Application":
-            sources = items(at(one, "spec.sources")) or [at(one, "spec.source")]
-            yield from (_argo_cd(one, source) for source in sources if _may_be_chart(mapping(source)))
-        elif one["kind"] == "HelmRelease":
+        if one["kind"] == ARGO_CD:
+            several = {
+                f"spec.sources[{index}]": each for index, each in enumerate(items(at(one, "spec.sources")))
+            }
+            sources = several or {"spec.source": at(one, "spec.source")}
+            yield from (
+                _argo_cd(one, key, each) for key, each in sources.items() if _may_be_chart(mapping(each))
+            )
+        elif one["kind"] == FLUX:
             yield _flux(one, documents)
 
 
@@ -61,7 +83,12 @@ def _may_be_chart(source: Mapping[Any, Any]) -> bool:
     return bool(source.get("chart") or source.get("helm") or (source and not source.get("ref")))
 
 
-def _argo_cd(application: Mapping[Any, Any], source: Mapping[Any, Any]) -> Declared:
+def _object(one: Mapping[Any, Any]) -> str:
+    names = (text(at(one, key)).replace("/", "") for key in ("kind", "metadata.name", "metadata.namespace"))
+    return "/".join(names)
+
+
+def _argo_cd(application: Mapping[Any, Any], key: str, source: Mapping[Any, Any]) -> Declared:
     name, helm = text(at(application, "metadata.name")), mapping(source.get("helm"))
     origin = f"the Application {name}"
     # Argo CD ignores `values` if there is a `valuesObject`.
@@ -80,6 +107,10 @@ def _argo_cd(application: Mapping[Any, Any], source: Mapping[Any, Any]) -> Decla
         version="" if is_in_git else text(source.get("targetRevision")),
         values=_with_parameters(inline, items(helm.get("parameters")), origin),
         files=tuple(files),
+        object=_object(application),
+        source=key,
+        spec=source,
+        is_in_git=is_in_git,
     )
 
 
@@ -116,6 +147,26 @@ def _set(tree: Any, steps: Sequence[str], value: Any) -> Any:
     return {**mapping(tree), name: _set(mapping(tree).get(name), steps[1:], value)}
 
 
+def flux_values(release: Declared, fetch: Fetch) -> dict[Any, Any]:
+    """Return a HelmRelease's values, including those that it takes from the cluster. Raises UsageError."""
+    layers, targeted = [], []
+    for one in map(mapping, items(release.spec.get("valuesFrom"))):
+        kind, name = text(one.get("kind")), text(one.get("name"))
+        data = fetch(kind, name, release.object.rpartition("/")[2]).get(
+            text(one.get("valuesKey")) or "values.yaml"
+        )
+        if data is None and not one.get("optional"):
+            raise UsageError(
+                f"{release.origin} takes values from the {kind} {name}, but the cluster lacks them"
+            )
+        if path := text(one.get("targetPath")):
+            _require_shallow(path.split("."), f"{release.origin}: a targetPath")
+            targeted += [] if data is None else [nested(path, data)]
+        else:
+            layers.append(parse_values(data, f"the {kind} {name}"))
+    return merged(*layers, mapping(release.spec.get("values")), *targeted)
+
+
 def _flux(release: Mapping[Any, Any], documents: Sequence[Mapping[Any, Any]]) -> Declared:
     name, target = text(at(release, "metadata.name")), text(at(release, "spec.targetNamespace"))
     layers, targeted, files, secrets = [], [], [], []
@@ -142,4 +193,7 @@ def _flux(release: Mapping[Any, Any], documents: Sequence[Mapping[Any, Any]]) ->
         values=merged(*layers, mapping(at(release, "spec.values")), *targeted),
         files=tuple(files),
         secrets=tuple(secrets),
+        object=_object(release),
+        spec=mapping(release.get("spec")),
+        is_in_git=at(release, "spec.chart.spec.sourceRef.kind") == "GitRepository",
     )

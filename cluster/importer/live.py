@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import base64
+import gzip
+import json
 import os
 import tempfile
+from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from cluster.importer import workloads
-from cluster.importer.release import Release
-from cluster.importer.values import at
+from cluster.importer.release import CHART, Release
+from cluster.importer.values import at, mapping
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import contexts
 from cluster.settings import Settings, cache_dir
 from cluster.shell import Shell, StepFailed
 from synth.settings.sources import UsageError
 
-__all__ = ["connect", "live_release"]
+__all__ = ["connect", "data", "helm_release", "live_release", "stateful_set"]
 
 ROOT = Path(__file__).resolve().parents[2]
 USERNAMES = "--output=go-template={{.data.usernames | base64decode}}"
@@ -42,7 +48,33 @@ def live_release(kubectl: Kubectl, name: str, namespace: str) -> Release:
         raise UsageError(f"cannot read the release {name}: {error.reason}") from None
 
 
-def _read(kubectl: Kubectl, name: str, namespace: str) -> Release:
+def helm_release(kubectl: Kubectl, name: str, namespace: str) -> Mapping[Any, Any]:
+    """Return Helm's record of the deployed revision; empty if there is none that the user may read."""
+    selector = f"--selector=owner=helm,name={name},status=deployed"
+    output = "--output=jsonpath={.items[*].data.release}"
+    found = (kubectl.try_run("get", "secrets", f"--namespace={namespace}", selector, output) or "").split()
+    return (
+        mapping(json.loads(gzip.decompress(base64.b64decode(base64.b64decode(found[-1]))))) if found else {}
+    )
+
+
+def data(kubectl: Kubectl, kind: str, name: str, namespace: str) -> dict[str, str]:
+    """Return the data of a ConfigMap or Secret; empty if it is missing. Raises UsageError."""
+    try:
+        resource = "secret" if kind == "Secret" else "configmap"
+        found = mapping(
+            at(kubectl.get(f"{resource}/{name}", f"--namespace={namespace}", "--ignore-not-found"), "data")
+        )
+    except KubectlError as error:
+        raise UsageError(f"cannot read the {kind} {name}: {error.reason}") from None
+    return {
+        key: base64.b64decode(one).decode(errors="replace") if kind == "Secret" else one
+        for key, one in found.items()
+    }
+
+
+def stateful_set(kubectl: Kubectl, name: str, namespace: str) -> Mapping[Any, Any]:
+    """Return the StatefulSet of the release's instances. Raises UsageError and KubectlError."""
     scope = f"--namespace={namespace}" if namespace else "--all-namespaces"
     present = workloads.releases(kubectl.get("statefulsets", scope)["items"])
     found = [one for one in present if at(one, "metadata.name") == f"{name}-postgresql"]
@@ -57,8 +89,15 @@ def _read(kubectl: Kubectl, name: str, namespace: str) -> Release:
         raise UsageError(
             f"{problem} of postgresql-ha{where}" + (f"; choose from {choices}" if choices else "")
         )
-    scope = f"--namespace={found[0]['metadata']['namespace']}"
+    return mapping(found[0])
+
+
+def _read(kubectl: Kubectl, name: str, namespace: str) -> Release:
+    instances = stateful_set(kubectl, name, namespace)
+    scope = f"--namespace={instances['metadata']['namespace']}"
     objects = kubectl.get("deployments,services,configmaps,cronjobs", scope)["items"]
-    secret = workloads.custom_users_secret(objects, found[0])
+    secret = workloads.custom_users_secret(objects, instances)
     users = kubectl.try_run("get", "secret", secret, scope, USERNAMES) if secret else ""
-    return workloads.release_of(objects, found[0], "the running release", users or "")
+    found = workloads.release_of(objects, instances, "the running release", users or "")
+    top = at(helm_release(kubectl, found.name, found.namespace), "chart.metadata.name")
+    return found if top in (None, CHART) else replace(found, key=found.chart_name)

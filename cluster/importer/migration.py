@@ -2,27 +2,29 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
 from cluster.importer.databases import SUPERUSER, application_role, custom_users
 from cluster.importer.draft import Draft
 from cluster.importer.release import EXISTING_SECRET
-from cluster.importer.values import at, is_on, text
+from cluster.importer.values import at, is_on
+from cluster.importer.way import OLDEST_ONLINE, PAUSE
 from synth.settings import versions
+from synth.settings.sources import UsageError
 from synth.settings.value_types import DNS_LABEL, DNS_NAME
 
 __all__ = ["translate_migration"]
 
-OLDEST_SOURCE = 13
-"""The oldest major version from which `move` copies."""
 OWN_NAMES = ("postgres", "pgpool", "backup", "kube-flask")
 """Names of kube-flask's objects that the chart's service account or a Secret could have too."""
 REPMGR_DATABASE = ("global.postgresql.repmgrDatabase", "postgresql.repmgrDatabase")
+LABELS = re.compile(r"[\w./]+=[\w.-]+,[\w./]+=[\w.-]+")
 DUMP = "copy the data with a dump (docs/how-to/bitnami.md)"
 
 
-def translate_migration(draft: Draft, databases: Mapping[str, str]) -> None:
+def translate_migration(draft: Draft, databases: Mapping[str, str], way: str) -> None:
     """Add the names, the passwords' sources and the move. `databases` gives each database's name in the release."""
     release = draft.release
     if (release.major or 0) > versions.DEFAULT:
@@ -34,15 +36,17 @@ def translate_migration(draft: Draft, databases: Mapping[str, str]) -> None:
     if taken & {*OWN_NAMES, *(f"db-{one}" for one in (application_role(draft), *draft.value("roles", {})))}:
         draft.set("name", "new", why="without a prefix, an object would have the name of one of the chart's")
     _passwords(draft)
-    if (release.major or OLDEST_SOURCE) < OLDEST_SOURCE:
-        draft.notes.append(f"PostgreSQL {release.major} is too old for `move`; {DUMP}.")
-    elif (shared := release.text(*REPMGR_DATABASE)) in databases.values():
+    if way != PAUSE and (release.major or OLDEST_ONLINE) < OLDEST_ONLINE:
+        raise UsageError(f"PostgreSQL {release.major} is too old for --way {way}; choose --way {PAUSE}")
+    if (shared := release.text(*REPMGR_DATABASE)) in databases.values():
         draft.notes.append(
             f"The database {shared} also holds repmgr's tables and sessions, so `move` cannot switch it; {DUMP}, "
             "and add --exclude-schema=repmgr to pg_dump."
         )
     else:
         _move(draft, databases)
+        if way == PAUSE:
+            draft.set("move.pause", True)
         draft.notes += _forwarder_notes(release.values)
 
 
@@ -52,6 +56,10 @@ def _why_no_names(draft: Draft, databases: Mapping[str, str]) -> str:
         return "run the command again with --release NAME --namespace NAMESPACE"
     if not (DNS_LABEL.fullmatch(release.full_name) and DNS_NAME.fullmatch(release.secret)):
         return "the name of the chart's objects or of its Secret is not a plain name; render the values first"
+    if not all(map(DNS_NAME.fullmatch, [release.name, release.namespace or "a"])) or not LABELS.fullmatch(
+        release.labels
+    ):
+        return "the release's name, namespace or labels are not plain names; render the values first"
     return "" if databases else "it declares no database"
 
 
@@ -90,17 +98,18 @@ def _move(draft: Draft, databases: Mapping[str, str]) -> None:
     draft.set("pgpool.extra_service", release.named("pgpool"), *names, why=why)
     host = f"{release.named('postgresql')}-headless.{draft.value('namespace')}.svc.{release.text('clusterDomain')}"
     key, port = draft.number("postgresql.containerPort", "postgresql.containerPorts.postgresql")
-    words = [f"host={host}", *([f"port={port}"] if port != 5432 else []), f"user={SUPERUSER}"]
+    words = [f"host={host}", *([f"port={port}"] if port != 5432 else []), f"user={release.superuser[0]}"]
     draft.set(
         "move.from", " ".join(words), *names, *([key] if port != 5432 else []), why="the chart's instances"
     )
     draft.set("move.secret", release.secret)
-    draft.set("move.secret_key", release.password_key(SUPERUSER))
+    draft.set("move.secret_key", release.superuser[1])
     draft.set("move.service_selector", release.pgpool_labels)
     if any(name != source for name, source in databases.items()):
         draft.set("move.databases", dict(databases))
     if release.user == SUPERUSER:
         draft.set("move.create_owner", True)
+    draft.set("move.probe_role", release.user, why="the chart's probes log in as this role")
     draft.notes.append(
         f"Only these databases move: {', '.join(databases.values())}. Declare any others that were created with SQL."
     )
@@ -109,6 +118,7 @@ def _move(draft: Draft, databases: Mapping[str, str]) -> None:
 def _forwarder_notes(values: Mapping[Any, Any]) -> Iterator[str]:
     """Yield what would stop the forwarders, which have the old pgpool's labels and pass sessions on unchanged."""
     if is_on(at(values, "pgpool.tls.enabled")) and not is_on(at(values, "postgresql.tls.enabled")):
-        yield "From step 1, sessions bypass the old pgpool. If clients require TLS, first enable postgresql.tls."
-    if text(at(values, "pgpool.networkPolicy.allowExternalEgress")) == "false":
-        yield "In step 1, set pgpool.networkPolicy.allowExternalEgress to true, or it blocks kube-flask's forwarders."
+        yield (
+            "From step 1, sessions bypass the old pgpool and reach the old instances, which do not offer TLS. Until "
+            "the switch, the clients must not require it."
+        )

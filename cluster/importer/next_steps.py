@@ -1,142 +1,297 @@
-"""The three commits that replace the release, with the values that the old chart needs in each."""
+"""The steps that replace one release, and their ways back, as complete commands."""
 
 from __future__ import annotations
 
-import shlex
-import textwrap
-from pathlib import Path
-from typing import Any
-
-import yaml
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 
 from cluster.importer.databases import SUPERUSER, application_role
-from cluster.importer.draft import Draft
-from cluster.importer.values import at, is_on, merged, nested
-from synth.settings.default_file import MY_YAML
-from synth.settings.hints import BITNAMI_PAGE
+from cluster.importer.delivery import Delivery
+from cluster.importer.gitops import ARGO_CD
+from cluster.importer.release import CHART
+from cluster.importer.step_commands import Commands, quoted
 from synth.settings.published_images import published
-from synth.settings.quantity import memory_mb
 
-__all__ = ["next_steps", "source_values"]
+__all__ = ["TWO_PRIMARIES", "Section", "steps", "ways_back"]
 
-AS_DEPENDENCY = (
-    "postgresql-ha must be a dependency of your own chart, with the same release name. Put the values below under\n"
-    "its name."
-)
 TWO_PRIMARIES = (
-    "Warning: the restart in step 1 can leave the old database with two primaries, and lose writes. For data that\n"
-    f"matters, use a dump instead; see {BITNAMI_PAGE}."
+    "Warning: these steps are still being tested with Bitnami's chart. Take a dump of the old database first."
 )
-RETENTION = "persistentVolumeClaimRetentionPolicy"
-IF_ENABLED = (
-    ("metrics.enabled", "metrics.enabled", False),
-    (f"{RETENTION}.enabled", f"{RETENTION}.whenDeleted", "Retain"),
-)
-"""Each feature of the chart that needs another value during the move, with that key and its value."""
+CHART_ADDRESS = f"oci://registry-1.docker.io/bitnamicharts/{CHART}"
+KEPT = "secret,configmap,serviceaccount,networkpolicy,poddisruptionbudget,statefulset"
+"""What the old instances need to keep running, besides their Services."""
+HELM_KEEPS = {"helm.sh/resource-policy": "keep"}
+ARGO_CD_KEEPS = {
+    "argocd.argoproj.io/sync-options": "Prune=false",
+    "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
+}
+Part = str | list[str]
 
 
-def next_steps(draft: Draft, file: Path) -> list[str]:
-    """Return the lines that tell the user how to go on."""
-    images = (
+@dataclass(frozen=True)
+class Section:
+    """A step. Each part is a paragraph, or a list of commands."""
+
+    title: str
+    parts: Sequence[Part]
+
+
+def steps(delivery: Delivery) -> list[Section]:
+    """Return the steps in their order."""
+    run = Commands(delivery)
+    images = quoted("kube-flask", "images", "--settings", delivery.settings)
+    registry = (
         []
-        if published()
-        else [f"Set images.registry in {file}, and push the images with `kube-flask images`."]
+        if delivery.draft.value("images.registry")
+        else [f"First set images.registry in {delivery.settings}."]
     )
-    option = "" if file == MY_YAML else f" --settings {shlex.quote(str(file))}"
-    if not draft.value("move"):
-        return [*images, f"Deploy with `kube-flask deploy{option}`, and see {BITNAMI_PAGE} for the data."]
-    pod = f"{draft.value('name')}-postgres-0" if draft.value("name") else "postgres-0"
-    command = f"kubectl -n {draft.value('namespace')} exec {pod} -- ha move"
-    parent = [] if draft.release.key else [AS_DEPENDENCY]
     return [
-        *images,
-        *parent,
-        TWO_PRIMARIES,
-        f"1. Add the chart that `kube-flask synth --format helm{option}` writes. Add these values to the old chart,",
-        "   which restarts its instances:",
-        _block(draft, source_values(draft)),
-        *_extended_conf(draft),
-        f"   Wait until this succeeds: {command} --wait",
-        f"2. Set move.switch to true in {file}, write the chart again, and add this value to the old chart:",
-        _block(draft, {"pgpool": {"replicaCount": 0}}),
-        *_application(draft),
-        f'   Wait until this shows the phase "switched": {command} --wait',
-        f"3. Save the Secret {draft.release.secret}, and disable the old chart. Do not run `helm uninstall`.",
-        f"   Remove {' and '.join(_temporary(draft))} from {file}, and write the chart again.",
-        f"{BITNAMI_PAGE} explains each step and its way back.",
+        *[Section("0. Build the images", [*registry, [images]])] * (not published()),
+        Section("1. Add kube-flask", list(_add(run))),
+        Section("2. Switch", list(_switch(run))),
+        Section("3. Remove the old chart", list(_remove(run))),
+        Section("4. Delete the old database", list(_clean_up(run))),
     ]
 
 
-def source_values(draft: Draft) -> dict[str, Any]:
-    """Return the values that make the release a source for logical replication.
-
-    The chart's probes and exporter log in as the application's role, which the switch locks out. The old volumes are
-    the way back, so they must outlast the chart.
-    """
-    release = draft.release
-    port = release.text("postgresql.containerPort", "postgresql.containerPorts.postgresql")
-    command = [
-        "pg_isready",
-        "--host=127.0.0.1",
-        *([f"--port={port}"] * (port != "5432")),
-        f"--username={SUPERUSER}",
+def ways_back(delivery: Delivery) -> list[Section]:
+    """Return the ways back. Each leads to the state before its step."""
+    run = Commands(delivery)
+    return [
+        Section("Way back from step 3", list(_back_from_remove(run))),
+        Section("Way back from step 2", list(_back_from_switch(run))),
+        Section("Way back from step 1", list(_back_from_add(run))),
     ]
-    probe = {"exec": {"command": command}, "timeoutSeconds": 5}
-    size = release.text("persistence.size")
-    half_mb = memory_mb(size if size == draft.value("storage.size") else "1Gi") // 2
-    found = {
-        "extendedConf": f"wal_level = logical\nmax_slot_wal_keep_size = {half_mb}MB\n",
-        "customReadinessProbe": probe,
-        "customLivenessProbe": merged(probe, {"initialDelaySeconds": 30, "failureThreshold": 6}),
-    }
-    if is_on(at(release.values, "postgresql.startupProbe.enabled")):
-        found["customStartupProbe"] = merged(probe, {"failureThreshold": 60})
-    needed = [(key, value) for switch, key, value in IF_ENABLED if is_on(at(release.values, switch))]
-    return merged({"postgresql": found}, *(nested(key, value) for key, value in needed))
 
 
-def _extended_conf(draft: Draft) -> list[str]:
-    if config_map := draft.release.text("postgresql.extendedConfCM"):
-        return [f"   The chart ignores extendedConf, so add those lines to the ConfigMap {config_map} first."]
-    return (
-        ["   Keep your own lines of extendedConf."] if draft.release.text("postgresql.extendedConf") else []
+def _add(run: Commands) -> Iterator[Part]:
+    delivery, instances = run.delivery, f"statefulset/{run.own('postgres')}"
+    yield (
+        "The check stops you if the upgrade would change the old instances. The last command lists each obstacle, and "
+        "succeeds when none is left. The application still writes to the old database."
+    )
+    if not delivery.local:
+        yield "If Bitnami's registry is unreachable, run import again with --force, and a copy as --chart."
+    ignore = (
+        f"printf '\\n%s\\n' {quoted(f'{delivery.folder.name}/')} >> {quoted(delivery.chart / '.helmignore')}"
+    )
+    copy = [] if delivery.is_in_place else [delivery.chart]
+    yield [
+        _save_secrets(run),
+        *_pull(run),
+        *[ignore] * delivery.folder.resolve().is_relative_to(delivery.chart.resolve() / delivery.folder.name),
+        *run.edit("--apply", delivery.chart_edits(1)),
+        run.synth(1),
+        *(
+            [
+                run.check_files(),
+                *run.push("Add kube-flask", *copy or [delivery.own_chart(1)]),
+                run.wait("create", instances),
+                run.rollout(instances),
+            ]
+            if delivery.is_gitops
+            else run.upgrade(delivery.chart, run.reusing(delivery.values(1)), checks=True)
+        ),
+        run.ha_move("--wait"),
+    ]
+
+
+def _pull(run: Commands) -> list[str]:
+    """Return the commands that download the installed version of postgresql-ha, unless import has copied it."""
+    delivery, release = run.delivery, run.delivery.release
+    if delivery.local:
+        return []
+    label = run.kubectl(
+        f"get statefulset {release.named('postgresql')} -o jsonpath='{{.metadata.labels.helm\\.sh/chart}}'"
+    )
+    version = (
+        release.version
+        if re.fullmatch(r"\d+\.\d+\.\d+", release.version)
+        else f"\"$({label} | sed 's/.*-//')\""
+    )
+    folder, chart = quoted(delivery.folder), quoted(delivery.old_chart)
+    return [
+        f"helm pull {CHART_ADDRESS} --version {version} --destination {folder}",
+        f"mkdir -p {chart}",
+        f"tar -xzf {folder}/{CHART}-*.tgz --strip-components=1 -C {chart}",
+        f"rm {folder}/{CHART}-*.tgz",
+    ]
+
+
+def _switch(run: Commands) -> Iterator[Part]:
+    delivery, is_online = run.delivery, not run.delivery.draft.value("move.pause")
+    yield "This stops the old pgpool, so that all sessions go through kube-flask. " + (
+        "The switch closes the open sessions, and new logins wait for a moment."
+        if is_online
+        else "The application then waits until the data is copied."
+    )
+    deliver = [
+        *run.edit("--apply", delivery.settings_edits(2), delivery.chart_edits(2)),
+        run.synth(2),
+        *(
+            [
+                run.check_files(),
+                *run.push("Switch to kube-flask", delivery.own_chart(2)),
+                run.wait("jsonpath={.spec.replicas}=0", _old_pgpool(run)),
+            ]
+            if delivery.is_gitops
+            else run.upgrade(delivery.chart, run.reusing(delivery.values(2)), checks=True)
+        ),
+    ]
+    finish = [*[run.ha_move("restart")] * is_online, run.ha_move("--wait")]
+    if names := _new_names(run):
+        yield from (deliver, f"Now give the application {names}. Its host and password stay.", finish)
+    else:
+        yield deliver + finish
+
+
+def _new_names(run: Commands) -> str:
+    draft = run.delivery.draft
+    renamed = [(new, old) for new, old in draft.value("move.databases", {}).items() if new != old]
+    user = [f"the user {application_role(draft)}"] * (draft.release.user == SUPERUSER)
+    return " and ".join([*user, *(f"the database {new} instead of {old}" for new, old in renamed)])
+
+
+def _remove(run: Commands) -> Iterator[Part]:
+    delivery, release = run.delivery, run.delivery.release
+    yield (
+        "kube-flask takes over the old Service, and its pods restart one at a time. The old instances keep running "
+        "for the way back. Do not run `helm uninstall`."
+    )
+    if release.key:
+        yield (
+            "Some charts, such as Gitea's, derive their database settings only from an enabled subchart. If yours "
+            "does, first write the same host, database, user and password into its own values."
+        )
+    values, lock = run.saved("values.yaml"), delivery.chart / "Chart.lock"
+    # If the step is repeated, the release no longer has the old values.
+    save_values = f"{{ test -s {values} || {run.helm('get values', '-o yaml')} > {values}; }}"
+    keep = " ".join(f"{name}={value}" for name, value in _keeps(run).items())
+    yield [
+        run.ha_move("--json") + """ | grep -q '"phase": *"switched"'""",
+        run.kubectl(f"get {KEPT},service -l {release.labels} -o yaml > {run.saved('old-chart.yaml')}"),
+        *[save_values] * (not (release.key or delivery.is_gitops)),
+        run.kubectl(f"annotate --overwrite {KEPT} -l {release.labels} {keep}"),
+        run.kubectl(
+            f"annotate --overwrite service -l '{release.labels},app.kubernetes.io/component!=pgpool' {keep}"
+        ),
+        *run.edit("--apply", delivery.settings_edits(3), delivery.chart_edits(3)),
+        *[quoted("rm", "-f", lock)] * (delivery.adds_condition and lock.exists()),
+        run.synth(3),
+        *(
+            [
+                *run.push("Remove postgresql-ha", delivery.own_chart(3)),
+                run.wait("delete", f"deployment/{run.own('move-forwarder')}"),
+            ]
+            if delivery.is_gitops
+            else _upgrade_without_old_chart(run)
+        ),
+        run.rollout(f"statefulset/{run.own('postgres')}"),
+    ]
+
+
+def _upgrade_without_old_chart(run: Commands) -> list[str]:
+    delivery = run.delivery
+    values = run.reusing(delivery.values(3)) if delivery.release.key else "--reset-values"
+    return run.upgrade(delivery.delivered(3), values)
+
+
+def _keeps(run: Commands) -> dict[str, str]:
+    """Return the annotations with which an object outlasts its chart."""
+    by_tool = {ARGO_CD: ARGO_CD_KEEPS, "": HELM_KEEPS | ARGO_CD_KEEPS if run.delivery.pushes else HELM_KEEPS}
+    return by_tool.get(run.delivery.tool, HELM_KEEPS)
+
+
+def _clean_up(run: Commands) -> Iterator[Part]:
+    draft, release = run.delivery.draft, run.delivery.release
+    yield "Wait until you have a backup from after the switch. This deletes the old volumes, and has no way back."
+    secret = draft.value(f"roles.{application_role(draft)}.secret_name")
+    owner = f"kube-flask/copy-of={draft.value('namespace')}/{secret}"
+    hand_over = (
+        f"label secret {secret} app.kubernetes.io/name-",
+        f"annotate --overwrite secret {secret} {owner}",
+    )
+    yield [
+        run.wait("delete", f"deployment/{run.own('move-forwarder')}"),
+        *(run.kubectl(one) for one in hand_over if secret),
+        run.kubectl(f"delete {KEPT},service,persistentvolumeclaim -l {release.labels}"),
+    ]
+
+
+def _back_from_remove(run: Commands) -> Iterator[Part]:
+    delivery, release = run.delivery, run.delivery.release
+    forwarders, values = f"deployment/{run.own('move-forwarder')}", run.saved("values.yaml")
+    yield "The application stays on kube-flask. To return to the old database, continue with the way back from step 2."
+    if delivery.is_gitops:
+        first = [*run.push("Start the forwarders", delivery.own_chart(3)), run.wait("create", forwarders)]
+        second = [
+            *run.push("Restore postgresql-ha", delivery.own_chart(2)),
+            run.wait("create", _old_pgpool(run)),
+        ]
+    else:
+        first = _upgrade_without_old_chart(run)
+        old = run.reusing(delivery.old_values(3)) if release.key else f"--reset-values -f {values}"
+        second = [*run.upgrade(delivery.chart, old, checks=True), *[f"rm {values}"] * (not release.key)]
+    yield [
+        *run.edit("--undo", delivery.settings_edits(3)),
+        run.synth(3, "--set", "move.keep_service=true"),
+        *first,
+        run.rollout(f"statefulset/{run.own('postgres')}"),
+        run.rollout(forwarders),
+        *run.edit("--undo", delivery.chart_edits(3)),
+        run.synth(2),
+        *second,
+        run.kubectl(
+            f"annotate {KEPT},service -l {release.labels} " + " ".join(f"{one}-" for one in _keeps(run))
+        ),
+    ]
+
+
+def _back_from_switch(run: Commands) -> Iterator[Part]:
+    delivery = run.delivery
+    yield "The old database serves again. After the switch, the first command copies the later writes back."
+    yield [
+        run.ha_move("reopen"),
+        *run.edit("--undo", delivery.settings_edits(2), delivery.chart_edits(2)),
+        run.synth(1),
+        *(
+            [
+                *run.push("Return to postgresql-ha", delivery.own_chart(1)),
+                run.wait("jsonpath={.status.readyReplicas}", _old_pgpool(run)),
+            ]
+            if delivery.is_gitops
+            else run.upgrade(delivery.chart, run.reusing(delivery.old_values(2)))
+        ),
+        run.rollout(_old_pgpool(run)),
+    ]
+    if _new_names(run):
+        yield "Now give the application its old user and database again."
+
+
+def _back_from_add(run: Commands) -> Iterator[Part]:
+    delivery, forwarders = run.delivery, run.own("move-forwarder")
+    yield "This removes kube-flask, but keeps its volumes. A second attempt therefore needs `ha move start` in step 1."
+    yield [
+        _save_secrets(run),
+        run.ha_move("stop"),
+        run.kubectl(f"scale deployment/{forwarders} --replicas=0"),
+        *[run.wait("delete", "pod -l kube-flask/move-forwarder")] * (not delivery.is_gitops),
+        *run.edit("--undo", delivery.chart_edits(1)),
+        quoted(*["git"] * delivery.is_gitops, "rm", "-rf", delivery.own_chart(1)),
+        *(
+            [*run.push("Remove kube-flask"), run.wait("delete", f"deployment/{forwarders}")]
+            if delivery.is_gitops
+            else run.upgrade(delivery.chart, run.reusing(delivery.old_values(1)))
+        ),
+    ]
+
+
+def _save_secrets(run: Commands) -> str:
+    return run.kubectl(
+        f"get secret -l {run.delivery.release.labels} -o yaml > {run.saved('old-secrets.yaml')}"
     )
 
 
-def _application(draft: Draft) -> list[str]:
-    changes = [f"the user {application_role(draft)}"] if draft.release.user == SUPERUSER else []
-    changes += [
-        f"the database {new} instead of {old}"
-        for new, old in draft.value("move.databases", {}).items()
-        if new != old
-    ]
-    return (
-        [f"   Give the application {' and '.join(changes)}; its host and password stay."] if changes else []
-    )
-
-
-def _temporary(draft: Draft) -> list[str]:
-    """Return the settings that refer to objects which disappear with the old chart."""
-    secret = f"{draft.release.named('pgpool')}-custom-users"
-    roles = [
-        name for name, role in draft.value("roles").items() if at(role, "password_from.secret") == secret
-    ]
-    return ["move", *(f"roles.{name}.password_from" for name in roles)]
-
-
-class _Dumper(yaml.SafeDumper):
-    """Writes a text with several lines as a block, and a repeated list without an anchor."""
-
-    def ignore_aliases(self, data: Any) -> bool:
-        return True
-
-    def represent_scalar(self, tag: str, value: Any, style: str | None = None) -> yaml.ScalarNode:
-        return super().represent_scalar(tag, value, "|" if "\n" in value else style)
-
-    def represent_mapping(self, tag: str, mapping: Any, flow_style: bool | None = None) -> yaml.MappingNode:
-        return super().represent_mapping(tag, mapping, flow_style="exec" in mapping)
-
-
-def _block(draft: Draft, values: dict[str, Any]) -> str:
-    content = yaml.dump(nested(draft.release.key, values), Dumper=_Dumper, sort_keys=False, width=200)
-    return textwrap.indent(content.rstrip(), " " * 6)
+def _old_pgpool(run: Commands) -> str:
+    return f"deployment/{run.delivery.release.named('pgpool')}"

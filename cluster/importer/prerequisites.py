@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 
 from cluster.importer.databases import SUPERUSER, application_role
@@ -12,19 +11,11 @@ from synth.settings import versions
 from synth.settings.kubernetes_versions import OLDEST
 from synth.settings.published_images import published
 
-__all__ = ["SET_SUPERUSER_PASSWORD", "prerequisites"]
-
-SET_SUPERUSER_PASSWORD = (
-    'export NEW=$(cat) PGPASSWORD=${REPMGR_PASSWORD:-$(cat "$REPMGR_PASSWORD_FILE")}; : "${NEW:?the key is missing}"; '
-    'printf "%s\\n" "\\set new \\`printenv NEW\\`" "ALTER ROLE postgres PASSWORD :\'new\'" | '
-    'psql -v ON_ERROR_STOP=1 "host=${REPMGR_PARTNER_NODES%,} port=${REPMGR_PORT_NUMBER:-5432} user=$REPMGR_USERNAME '
-    'dbname=${REPMGR_DATABASE:-repmgr} target_session_attrs=read-write"'
-)
-"""Runs in an old instance's pod, and reads the password from stdin. repmgr's role is a superuser with a password."""
+__all__ = ["prerequisites"]
 
 
 def prerequisites(draft: Draft) -> list[str]:
-    """Return one message for each condition. A message's further lines are a command."""
+    """Return one message for each condition."""
     release = draft.release
     return [
         *_major_version(release, draft.value("postgres.version", versions.DEFAULT)),
@@ -38,7 +29,6 @@ def prerequisites(draft: Draft) -> list[str]:
         *_openshift(release),
         *_new_names(draft),
         *_secret_keys(draft),
-        *_superuser_password(draft),
     ]
 
 
@@ -76,17 +66,3 @@ def _secret_keys(draft: Draft) -> Iterator[str]:
             f"The input does not give the chart's version. The file assumes 10.0.6 or later, whose Secret has the key "
             f"{release.password_key(release.user)}. To name the version, add --chart-version VERSION."
         )
-
-
-def _superuser_password(draft: Draft) -> Iterator[str]:
-    release = draft.release
-    if not (draft.value("move") and release.may_lack_superuser_password):
-        return
-    kubectl, key = f"kubectl -n {draft.value('namespace')}", release.password_key(SUPERUSER)
-    yield (
-        f"The move logs in as {SUPERUSER}. Charts before 15.3.16 can write the key {key} into the Secret without "
-        "giving the role that password. This command sets it:\n"
-        f"{kubectl} get secret {release.secret} -o jsonpath='{{.data.{key}}}' | base64 -d | "
-        f"{kubectl} exec -i {release.named('postgresql')}-0 -c postgresql -- "
-        f"bash -c {shlex.quote(SET_SUPERUSER_PASSWORD)}"
-    )

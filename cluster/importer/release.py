@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
+from cluster.importer.gitops import Declared
 from cluster.importer.values import at, text
 
 __all__ = ["CHART", "EXISTING_SECRET", "Release"]
@@ -16,6 +18,7 @@ DEFAULTS = {
     "clusterDomain": "cluster.local",
     "postgresql.username": "postgres",
     "postgresql.database": "postgres",
+    "postgresql.repmgrUsername": "repmgr",
     "postgresql.replicaCount": 3,
     "postgresql.podAntiAffinityPreset": "soft",
     "postgresql.containerPorts.postgresql": 5432,
@@ -29,8 +32,6 @@ DEFAULTS = {
 """The defaults of chart 16.3 and its images that decide a setting."""
 DEFAULT_MAJOR_SINCE = {15: 17, 12: 16, 10: 15, 9: 14, 0: 11}
 """The PostgreSQL of the chart's default image, by the first major version of the chart that has it."""
-SUPERUSER_PASSWORD_SINCE = (15, 3, 16)
-"""Some earlier charts give `postgres` a password only if the values name one."""
 EXISTING_SECRET = ("global.postgresql.existingSecret", "postgresql.existingSecret")
 SHORT_SECRET_KEYS_SINCE = (10, 0, 6)
 TEMPLATE = re.compile(r"\{\{-? *\$?\.Release\.(Name|Namespace) *-?\}\}")
@@ -52,10 +53,19 @@ class Release:
     version: str = ""
     selector: Mapping[str, str] | None = None
     """The selector of pgpool's Service, if it was read rather than derived."""
-    sets_superuser_password: bool | None = None
-    """Whether the pods get a password for `postgres`, if they were read."""
     notes: tuple[str, ...] = ()
     """What the user must check about the input."""
+    declared: Declared | None = None
+    """The Application or HelmRelease, if the files have one."""
+    values_file: Path | None = None
+    """The last values file, which overrides the others."""
+    managed_by: str = ""
+    """Argo CD or Flux, if the running objects show that one of them delivers the release."""
+
+    @property
+    def is_in_git(self) -> bool:
+        """Whether Argo CD or Flux takes the chart from a Git repository."""
+        return bool(self.declared and self.declared.is_in_git)
 
     def first(self, *keys: str) -> tuple[str, Any]:
         """Return the first key that has a value, with that value; else the last key, with the chart's default."""
@@ -96,6 +106,17 @@ class Release:
         return dict(self.selector or derived)
 
     @property
+    def labels(self) -> str:
+        """The label selector of all the chart's objects."""
+        defaults = {"instance": self.name, "name": _shortened(self.text("nameOverride") or self.chart_name)}
+        found = []
+        for name, default in defaults.items():
+            label = f"app.kubernetes.io/{name}"
+            value = (self.selector or {}).get(label) or self.text(f'commonLabels."{label}"') or default
+            found.append(f"{label}={value}")
+        return ",".join(found)
+
+    @property
     def secret(self) -> str:
         """The Secret with PostgreSQL's passwords."""
         return self.text(*EXISTING_SECRET) or self.named("postgresql")
@@ -111,16 +132,16 @@ class Release:
         return f"postgresql-{key}" if self._version and self._version < SHORT_SECRET_KEYS_SINCE else key
 
     @property
-    def may_lack_superuser_password(self) -> bool:
-        """Whether `postgres` may have no password, although the Secret has one for it."""
-        if self.user == "postgres":
-            return False
-        if self.sets_superuser_password is not None:
-            return not self.sets_superuser_password
-        is_given = self.text(
-            *EXISTING_SECRET, "global.postgresql.postgresPassword", "postgresql.postgresPassword"
-        )
-        return not is_given and self._version < SUPERUSER_PASSWORD_SINCE
+    def superuser(self) -> tuple[str, str]:
+        """A superuser, and the key of `secret` with its password.
+
+        Unless the values give `postgres` a password, charts before 16 write a new random one into the Secret at each
+        upgrade, which the role does not have. repmgr's role is a superuser too, and repmgrd uses its password.
+        """
+        passwords = *EXISTING_SECRET, "global.postgresql.postgresPassword", "postgresql.postgresPassword"
+        if self.user == "postgres" or self.text(*passwords):
+            return "postgres", self.password_key("postgres")
+        return self.text("global.postgresql.repmgrUsername", "postgresql.repmgrUsername"), "repmgr-password"
 
     @property
     def has_version(self) -> bool:

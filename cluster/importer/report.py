@@ -27,7 +27,14 @@ def remarks_of(draft: Draft) -> list[Remark]:
     return list(dict.fromkeys(found))
 
 
-def report(draft: Draft, warnings: Sequence[str], steps: Sequence[str], *, lists_all: bool = False) -> str:
+def report(
+    draft: Draft,
+    warnings: Sequence[str],
+    steps: Sequence[str],
+    *,
+    way: Sequence[str] = (),
+    lists_all: bool = False,
+) -> str:
     """Return the report, beginning with what can stop the migration. `lists_all` adds the unnecessary values."""
     release, remarks = draft.release, remarks_of(draft)
     translated = [_translated(draft, name, one) for name, one in draft.entries.items() if one.keys or one.why]
@@ -35,6 +42,7 @@ def report(draft: Draft, warnings: Sequence[str], steps: Sequence[str], *, lists
         "Check": [_bullet(one) for one in (*prerequisites(draft), *release.notes, *draft.notes, *warnings)],
         "Unsupported": list(_by_reason(remarks, "unsupported")),
         "Translated": translated,
+        "Way": [_wrapped(one, "", "") for one in way],
         "Next steps": list(steps),
         "Unnecessary": list(_by_reason(remarks, "unnecessary")) if lists_all else [],
     }
@@ -50,9 +58,7 @@ def report(draft: Draft, warnings: Sequence[str], steps: Sequence[str], *, lists
 
 
 def _bullet(message: str) -> str:
-    """Wrap a message's first line. Further lines are a command, which must stay in one piece."""
-    first, *command = message.split("\n")
-    return "\n  ".join([_wrapped(first, "- ", "  "), *command])
+    return _wrapped(message, "- ", "  ")
 
 
 def _translated(draft: Draft, setting: str, entry: Entry) -> str:

@@ -55,9 +55,7 @@ def _storage(draft: Draft) -> None:
         draft.set("storage.class_name", text(name), key)
     if text(at(draft.release.values, "persistence.enabled")) == "false":
         draft.remark("persistence.enabled", "unsupported", "every instance has a persistent volume")
-        draft.notes.append(
-            "The chart has no volumes, so restarting its pods deletes the data: dump it first."
-        )
+        draft.notes.append("The chart has no volumes, so step 3 deletes the old data, and has no way back.")
 
 
 def _size(draft: Draft, source: str, setting: str, why: str = "") -> None:

@@ -10,13 +10,14 @@ from cluster.importer.parameters import translate_configuration
 from cluster.importer.pods import translate_pods
 from cluster.importer.release import Release
 from cluster.importer.services import translate_services
+from cluster.importer.way import recommended
 from synth.settings.value_types import DNS_LABEL
 
 __all__ = ["translate"]
 
 
-def translate(release: Release) -> Draft:
-    """Return the settings for the release, with the reasons. Raises UsageError."""
+def translate(release: Release, way: str = "") -> Draft:
+    """Return the settings for the release, with the reasons. `way` overrides the recommended one. Raises UsageError."""
     draft = Draft(release)
     key, override = draft.take("namespaceOverride")
     if DNS_LABEL.fullmatch(namespace := str(override or release.namespace)):
@@ -33,6 +34,6 @@ def translate(release: Release) -> Draft:
     translate_pods(draft)
     translate_configuration(draft)
     translate_services(draft)
-    translate_migration(draft, databases)
+    translate_migration(draft, databases, way or recommended(release)[0])
     fit(draft)
     return draft

@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from cluster.importer.parameters import PARAMETER_KEYS
-from cluster.importer.release import Release
+from cluster.importer.release import CHART, Release
 from cluster.importer.values import at, is_on, items, mapping, merged, nested, text
 
-__all__ = ["custom_users_secret", "names_of", "release_of", "releases"]
+__all__ = ["custom_users_secret", "names_of", "references", "release_of", "releases"]
 
 Object = Mapping[Any, Any]
 POD = "spec.template.spec"
@@ -27,6 +27,7 @@ VARIABLES = {
         "POSTGRESQL_POSTGRES_CONNECTION_LIMIT": "postgresql.postgresConnectionLimit",
         "POSTGRESQL_PORT_NUMBER": "postgresql.containerPorts.postgresql",
         "POSTGRESQL_SHARED_PRELOAD_LIBRARIES": "postgresql.sharedPreloadLibraries",
+        "REPMGR_USERNAME": "postgresql.repmgrUsername",
         "REPMGR_DATABASE": "postgresql.repmgrDatabase",
         "REPMGR_PGHBA_TRUST_ALL": "postgresql.pgHbaTrustAll",
         "POSTGRESQL_ENABLE_TLS": "postgresql.tls.enabled",
@@ -109,13 +110,32 @@ def release_of(
         origin,
         name=names_of(stateful_set)[0],
         namespace=text(at(stateful_set, "metadata.namespace")),
+        chart_name=chart[1] if chart else CHART,
         version=chart[2] if chart else "",
         selector=mapping(at(service, "spec.selector")),
-        sets_superuser_password=any(
-            name.startswith("POSTGRES_POSTGRES_PASSWORD") for name in _variables(stateful_set)
-        ),
+        managed_by=_manager(stateful_set),
         notes=("NetworkPolicies, ServiceMonitors and extra volumes were not read.",),
     )
+
+
+def references(workload: Object) -> list[tuple[str, str]]:
+    """Return the kind and name of each ConfigMap and Secret that the database's container uses."""
+    volumes, variables = items(at(workload, f"{POD}.volumes")), _variables(workload).values()
+    found = [("ConfigMap", at(one, "configMap.name")) for one in volumes]
+    found += [("Secret", at(one, "secret.secretName")) for one in volumes]
+    found += [("Secret", at(one, "valueFrom.secretKeyRef.name")) for one in variables]
+    found += [
+        ("ConfigMap", at(one, "configMapRef.name")) for one in items(_container(workload).get("envFrom"))
+    ]
+    return [one for one in dict.fromkeys((kind, text(name)) for kind, name in found) if one[1]]
+
+
+def _manager(one: Object) -> str:
+    names = " ".join(
+        map(str, {**mapping(at(one, "metadata.labels")), **mapping(at(one, "metadata.annotations"))})
+    )
+    is_argo_cd = re.search(r"argocd\.argoproj\.io/(tracking-id|instance)", names)
+    return "Flux" if "helm.toolkit.fluxcd.io/name" in names else "Argo CD" if is_argo_cd else ""
 
 
 def _chart(one: Object) -> Any:

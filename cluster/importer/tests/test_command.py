@@ -43,7 +43,7 @@ def test_stdout_has_only_the_settings(capsys):
     assert not Path("my.yaml").exists()
 
 
-@pytest.mark.parametrize("arguments", [[], ["values.yaml", "--context", "production"]])
+@pytest.mark.parametrize("arguments", [[], ["--check"], ["--chart", "."]])
 def test_it_needs_either_a_file_or_a_cluster(arguments):
     with pytest.raises(SystemExit, match="2"):
         command.main(arguments)

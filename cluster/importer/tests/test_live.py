@@ -60,6 +60,8 @@ class Cluster:
         return {"items": [one for one in yaml.safe_load_all(OBJECTS) if one["kind"].lower() in kinds]}
 
     def try_run(self, *arguments):
+        if arguments[1] == "secrets":
+            return ""
         assert arguments[:4] == ("get", "secret", "users", "--namespace=web")
         return "report"
 

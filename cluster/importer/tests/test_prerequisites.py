@@ -1,20 +1,13 @@
 """The report begins with what can stop the migration, and says only what applies to this release."""
 
-import os
-import subprocess
-from pathlib import Path
-
 import pytest
 
-from cluster.importer.next_steps import next_steps
 from cluster.importer.prerequisites import prerequisites
 from cluster.importer.report import report
 from cluster.importer.tests.test_translate import SHOP, translated
-from ha.tests.local_postgres import local_postgres, standby_of
 
 TAG = "postgresql: {{username: shop, image: {{tag: {}}}}}"
 OPENSHIFT = "global: {{compatibility: {{openshift: {{adaptSecurityContext: {}}}}}}}"
-NO_PASSWORD = "without giving the role that password"
 
 
 @pytest.mark.parametrize(
@@ -34,14 +27,6 @@ NO_PASSWORD = "without giving the role that password"
         (SHOP, {}, "cannot log in as postgres", False),
         (SHOP, {}, "add --chart-version", True),
         (SHOP, {"version": "9.4.1"}, "add --chart-version", False),
-        (SHOP, {"version": "14.3.7"}, NO_PASSWORD, True),
-        (SHOP, {}, NO_PASSWORD, True),
-        (SHOP, {"version": "16.3.2"}, NO_PASSWORD, False),
-        (SHOP, {"version": "14.3.7", "sets_superuser_password": True}, NO_PASSWORD, False),
-        (SHOP, {"sets_superuser_password": False}, NO_PASSWORD, True),
-        ("{}", {"version": "14.3.7"}, NO_PASSWORD, False),
-        ("postgresql: {username: shop, postgresPassword: a}", {"version": "14.3.7"}, NO_PASSWORD, False),
-        ("postgresql: {username: shop, existingSecret: a}", {"version": "14.3.7"}, NO_PASSWORD, False),
     ],
 )
 def test_which_prerequisites_are_named(values, release, message, applies):
@@ -60,7 +45,7 @@ def test_prerequisites_come_first_and_unnecessary_values_last():
 def test_a_database_with_repmgrs_tables_gets_the_dump_instead_of_the_move():
     draft, _ = translated("postgresql: {username: shop, database: shop, repmgrDatabase: shop}")
     assert draft.value("move") is None
-    assert "--exclude-schema=repmgr" in report(draft, [], next_steps(draft, Path("my.yaml")))
+    assert "--exclude-schema=repmgr" in report(draft, [], [])
 
 
 def test_two_closed_policies_are_both_translated():
@@ -72,25 +57,16 @@ def test_two_closed_policies_are_both_translated():
     assert "admits every client" not in text
 
 
-@pytest.mark.full
-@pytest.mark.move
-@pytest.mark.parametrize("variable", ["REPMGR_PASSWORD", "REPMGR_PASSWORD_FILE"])
-def test_the_printed_command_gives_postgres_its_password_on_the_primary(new_database, tmp_path, variable):
-    """kubectl is a function that returns the Secret's value, and runs a pod's command here."""
-    password = "a 'b' \"c\" $d `e` \\f :g"
-    kubectl = 'kubectl() { if [ $3 = get ]; then printf %s "$SECRET" | base64; else shift 8; "$@"; fi; }'
-    command = prerequisites(translated(SHOP, version="14.3.7")[0])[-1].splitlines()[1]
-    (tmp_path / "password").write_text("own")
-    with local_postgres(new_database) as primary:
-        primary.query("CREATE ROLE repmgr SUPERUSER LOGIN PASSWORD 'own'")
-        with standby_of(primary) as standby:
-            variables = {
-                "SECRET": password,
-                variable: str(tmp_path / "password") if variable.endswith("FILE") else "own",
-                "REPMGR_PARTNER_NODES": "127.0.0.1,127.0.0.1,",
-                "REPMGR_PORT_NUMBER": f"{standby.port},{primary.port}",
-                "REPMGR_USERNAME": "repmgr",
-                "REPMGR_DATABASE": "postgres",
-            }
-            subprocess.run(["bash", "-c", f"{kubectl}\n{command}"], env=os.environ | variables, check=True)
-        primary.log_in("postgres", password, "postgres").close()
+@pytest.mark.parametrize(
+    ("values", "user", "key"),
+    [
+        ("{}", "postgres", "password"),
+        (SHOP, "repmgr", "repmgr-password"),
+        ("postgresql: {username: shop, repmgrUsername: manager}", "manager", "repmgr-password"),
+        ("postgresql: {username: shop, postgresPassword: a}", "postgres", "postgres-password"),
+        ("postgresql: {username: shop, existingSecret: a}", "postgres", "postgres-password"),
+    ],
+)
+def test_the_move_logs_in_as_a_superuser_whose_password_is_in_the_secret(values, user, key):
+    move = translated(values, version="14.3.7")[0].value("move")
+    assert (move["from"].rpartition(" user=")[2], move["secret_key"]) == (user, key)

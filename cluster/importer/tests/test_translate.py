@@ -1,11 +1,8 @@
 """Values become valid settings, and every key gets a verdict."""
 
-from pathlib import Path
-
 import pytest
 import yaml
 
-from cluster.importer.next_steps import next_steps, source_values
 from cluster.importer.release import Release
 from cluster.importer.report import remarks_of, report
 from cluster.importer.translate import translate
@@ -41,9 +38,11 @@ def test_a_release_gets_its_move_and_keeps_its_names():
         "anti_affinity": "soft",
         "storage": {"size": "8Gi"},
         "move": {
-            "from": "host=old-postgresql-ha-postgresql-headless.web.svc.cluster.local user=postgres",
+            "from": "host=old-postgresql-ha-postgresql-headless.web.svc.cluster.local user=repmgr",
             "secret": secret,
-            "secret_key": "postgres-password",
+            "secret_key": "repmgr-password",
+            "probe_role": "shop",
+            "pause": True,
             "service_selector": {
                 "app.kubernetes.io/name": "postgresql-ha",
                 "app.kubernetes.io/instance": "old",
@@ -177,7 +176,7 @@ def test_no_password_reaches_the_settings_or_the_report():
         primary_conninfo = 'password=hunter2'
         broken = password hunter2
     """)
-    assert "hunter2" not in f"{draft.settings()} {report(draft, [], next_steps(draft, Path('my.yaml')))}"
+    assert "hunter2" not in f"{draft.settings()} {report(draft, [], [])}"
 
 
 def test_without_the_releases_name_there_is_no_move():
@@ -186,36 +185,19 @@ def test_without_the_releases_name_there_is_no_move():
     assert "--release NAME" in report(draft, [], [])
 
 
-def test_the_steps_give_the_old_charts_values_under_its_key():
-    draft, _ = translated("{metrics: {enabled: true}, pgpool: {customUsers: {usernames: a}}}", key="gitea.db")
-    lines = "\n".join(next_steps(draft, Path("my.yaml"))).splitlines()
-    blocks = yaml.safe_load_all("\n".join(one if one.startswith(" " * 6) else "---" for one in lines))
-    first, second = (one["gitea"]["db"] for one in blocks if one)
-    assert (first, second) == (source_values(draft), {"pgpool": {"replicaCount": 0}})
-    assert first["postgresql"]["extendedConf"] == "wal_level = logical\nmax_slot_wal_keep_size = 4096MB\n"
-    assert first["metrics"] == {"enabled": False}
-    assert "Give the application the user app and the database app" in " ".join(lines)
-    assert "Remove move and roles.a.password_from from my.yaml" in " ".join(lines)
-
-
 @pytest.mark.parametrize(
     ("values", "advice"),
     [
-        ("postgresql: {extendedConfCM: mine}", "add those lines to the ConfigMap mine"),
-        ("postgresql: {extendedConf: work_mem = 8MB}", "Keep your own lines"),
-        ("postgresql: {startupProbe: {enabled: true}}", "customStartupProbe: {exec:"),
-        ("persistentVolumeClaimRetentionPolicy: {enabled: true, whenDeleted: Delete}", "whenDeleted: Retain"),
         ("backup: {enabled: true}", "deletes the volume with its dumps"),
         ("service: {type: NodePort}", "ends the chart's external address"),
-        ("pgpool: {tls: {enabled: true}}", "first enable postgresql.tls"),
-        ("pgpool: {networkPolicy: {allowExternalEgress: false}}", "blocks kube-flask's forwarders"),
+        ("pgpool: {tls: {enabled: true}}", "clients must not require it"),
         ("namespaceOverride: other", "must be in other"),
     ],
 )
 def test_the_report_names_what_a_step_would_break(values, advice):
     def printed(text):
         draft, _ = translated(text)
-        return " ".join(report(draft, [], next_steps(draft, Path("my.yaml"))).split())
+        return " ".join(report(draft, [], []).split())
 
     assert advice in printed(values)
     assert advice not in printed(SHOP)
