@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import sys
 import time
 from collections.abc import Iterator, Mapping
@@ -63,7 +64,8 @@ def _run(settings: Settings, action: str | None, *, wait: bool, disconnect: bool
     has_failed = not _is_settled(status) or status["differences"] or has_differed
     # The databases here are then empty or outdated, so a script must not go on to remove the source.
     is_given_up = status.get("source_reopened") or (status["phase"] == "stopped" and action != "stop")
-    return 1 if waits and (has_failed or is_given_up) else 0
+    is_given_up = is_given_up or (action == "switch" and status["phase"] != "switched")
+    return 1 if waits and (has_failed or is_given_up or status.get("failed_pause")) else 0
 
 
 def report(status: Status) -> Iterator[str]:
@@ -77,6 +79,7 @@ def report(status: Status) -> Iterator[str]:
         yield f"step      {status['step']}{elapsed}"
     if status["copy_s"] is not None:
         yield f"copied    {status['tables']} tables in {status['copy_s']:.1f} s"
+    yield from _pause_lines(status)
     if status["lag_s"] is not None:
         yield f"lag       {status['lag_s']:.2f} s"
     if status["differences"] == [] or status["result"]:
@@ -91,6 +94,17 @@ def report(status: Status) -> Iterator[str]:
     )
     yield from (f"to do     {blocker}" for blocker in status["blockers"])
     yield f"next      {_next(status)}"
+
+
+def _pause_lines(status: Status) -> Iterator[str]:
+    if status.get("pause_s") is not None and status["phase"] in ("checking", "switching"):
+        expected = f"about {math.ceil(status['pause_s'])} s, as the trial copy took"
+        if status["paused_s"] is None:
+            yield f"pause     the applications will wait for {expected}"
+        else:
+            yield f"pause     the applications have waited for {status['paused_s']} s of {expected}"
+    if status.get("failed_pause"):
+        yield f"failed    the last pause was given up, and is not repeated by itself: {status['failed_pause']}"
 
 
 def _next(status: Status) -> str:
@@ -108,7 +122,7 @@ def _next(status: Status) -> str:
 
 
 def _awaits_operator(status: Status) -> bool:
-    return bool(status["ready"] and not status.get("switch_declared"))
+    return bool(status["ready"] and (status.get("failed_pause") or not status.get("switch_declared")))
 
 
 def _is_settled(status: Status) -> bool:
@@ -136,6 +150,11 @@ def _wait(settings: Settings) -> Status | str:
             stuck += ["the target has not caught up"] if is_idle and not status["ready"] else []
             stuck += ["waiting for the switch"] if status["ready"] else []
             line = f"{status['phase']} {next(iter(stuck), status['step'])}".strip()
+            line += (
+                f" (the pause takes about {math.ceil(status['pause_s'])} s)"
+                if status.get("paused_s") is not None
+                else ""
+            )
             unblocked_at = unblocked_at if stuck else now
         if now - unblocked_at > BLOCKED_S:
             return status

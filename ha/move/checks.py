@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from ha.databases.declared import Declared
-from ha.move.source import OLDEST
+from ha.move.source import OLDEST, OLDEST_WITH_PAUSE
 from ha.move.source_fence import OPEN_WRITER
 from ha.move.traps import TRAPS
 
@@ -84,6 +84,8 @@ class ServerFacts:
     other_databases: Sequence[str] = ()
     renamed_with_tls: Sequence[str] = ()
     """The databases that have another name on the source, if it offers TLS."""
+    pauses: bool = False
+    """Whether the move copies during one pause, and so needs no replication."""
 
 
 def is_same_locale(one: str, other: str) -> bool:
@@ -107,7 +109,7 @@ def findings(
             f" move.create_owner if it logs in as {facts.user}"
         )
         found.append(Finding(text))
-    if not facts.limits_slots:
+    if not (facts.limits_slots or facts.pauses):
         text = (
             "a replication slot could fill the source's disk. Choose a limit that fits its free space, and run on the"
             " source: ALTER SYSTEM SET max_slot_wal_keep_size = '4GB'; then SELECT pg_reload_conf()"
@@ -141,9 +143,23 @@ def _server_notes(facts: ServerFacts) -> list[Finding]:
 
 
 def _server(facts: ServerFacts) -> Iterator[str]:
+    oldest = OLDEST_WITH_PAUSE if facts.pauses else OLDEST
+    if not oldest <= facts.major <= facts.target_major:
+        remedy = ". Set move.pause" if OLDEST_WITH_PAUSE <= facts.major < oldest else ""
+        yield f"the source runs PostgreSQL {facts.major}; a move needs {oldest} to {facts.target_major}{remedy}"
+    if not facts.pauses:
+        yield from _replication(facts)
+    if not facts.sees_sessions:
+        yield f"{facts.user} must see and terminate sessions. Grant it pg_read_all_stats and pg_signal_backend"
+    if (size := sum(one.size for one in facts.databases.values())) > USABLE * facts.target_free:
+        yield (
+            f"the copy takes {size // MB} MB and more for its WAL, and the primary has {facts.target_free // MB} MB"
+            " free. Enlarge the volumes with `kube-flask grow`"
+        )
+
+
+def _replication(facts: ServerFacts) -> Iterator[str]:
     count = len(facts.databases)
-    if not OLDEST <= facts.major <= facts.target_major:
-        yield f"the source runs PostgreSQL {facts.major}; a move needs {OLDEST} to {facts.target_major}"
     if facts.wal_level != "logical":
         yield (
             f"the source has wal_level = {facts.wal_level}. Set it to logical and restart the source"
@@ -161,15 +177,8 @@ def _server(facts: ServerFacts) -> Iterator[str]:
         )
     if facts.free_slots < count:
         yield f"the move needs {count} free slots and WAL senders. Raise max_replication_slots and max_wal_senders"
-    if not facts.sees_sessions:
-        yield f"{facts.user} must see and terminate sessions. Grant it pg_read_all_stats and pg_signal_backend"
     if facts.target_workers < count:
         yield f"set postgres.parameters.max_logical_replication_workers to {count}, and raise max_worker_processes"
-    if (size := sum(one.size for one in facts.databases.values())) > USABLE * facts.target_free:
-        yield (
-            f"the copy takes {size // MB} MB and more for its WAL, and the primary has {facts.target_free // MB} MB"
-            " free. Enlarge the volumes with `kube-flask grow`"
-        )
 
 
 def _roles(facts: ServerFacts, declared: Declared, roles: Collection[str]) -> Iterator[Finding]:

@@ -11,6 +11,7 @@ from ha.base.process import back_off_s
 from ha.databases.platform_passwords import fits_verifier
 from ha.move import state as states
 from ha.move.context import ERRORS, RESTORED, STEP_S, Context, Memory
+from ha.move.pause import Pause
 from ha.move.replica import Replica
 from ha.move.scope import Job, MoveError, Scope, brief
 from ha.move.state import State
@@ -37,13 +38,16 @@ def run_command(move: Context, action: str, *, disconnect: bool) -> str:
             return "the switch is done already"
         raise MoveError("the switch is done, and the newest data is here. Remove `move` from the settings")
     if action == "switch":
-        return _switch(move, disconnect=disconnect)
+        return (_request_pause if move.pauses else _switch)(move, disconnect=disconnect)
     return _compare(move) if action == "compare" else _stop_or_start(move, state, action)
 
 
 def switch_if_declared(move: Context) -> None:
     """Switch if `move.switch` is set, the copy is ready, and no client would be locked out."""
     memory = move.memory
+    if move.pauses:
+        _pause_if_due(move)
+        return
     is_following = move.state is not None and move.state.phase == "following"
     if not (memory.switches and is_following) or move.why_not_ready() or memory.direct_clients:
         memory.switch_error = ""
@@ -63,6 +67,74 @@ def switch_if_declared(move: Context) -> None:
             memory.switch_at = time.monotonic() + back_off_s(memory.failed_holds, RETRY_S, RETRY_MAX_S)
 
 
+def _request_pause(move: Context, *, disconnect: bool) -> str:
+    """Leave the pause to the mover's thread, because it may take longer than a request can."""
+    with Scope(STEP_S) as scope:
+        _checked_pause(move, scope, disconnect=disconnect)
+    assert move.state is not None
+    move.save(replace(move.state, failed_pause=""))
+    move.memory.requested_pause = {"disconnect": disconnect}
+    return "the pause begins"
+
+
+def _checked_pause(move: Context, scope: Scope, *, disconnect: bool) -> tuple[Pause, list[str]]:
+    with Scope(STEP_S, shares=True) as checks:
+        move.memory.blockers = run_step(move, checks)
+        addresses = _require_ready(move, checks, disconnect=disconnect)
+    return Pause(move, scope), addresses
+
+
+def _pause_if_due(move: Context) -> None:
+    """Run the pause that an operator has requested, or that `move.switch` asks for and that has not failed before."""
+    memory, state, options = move.memory, move.state, move.memory.requested_pause
+    if state is None:
+        return
+    if options is None:
+        if not memory.switches or state.failed_pause or memory.direct_clients:
+            memory.switch_error = ""
+            return
+        if move.why_not_ready() or time.monotonic() < memory.switch_at:
+            return
+    try:
+        _pause(move, **options or {"disconnect": False})
+    except ERRORS as error:
+        _record_failed_pause(move, brief(error), has_begun=(move.state or state).copies != state.copies)
+    finally:
+        memory.requested_pause = memory.paused_at = None
+
+
+def _pause(move: Context, *, disconnect: bool) -> None:
+    with Scope(STEP_S) as scope:
+        pause, addresses = _checked_pause(move, scope, disconnect=disconnect)
+        move.memory.switch_error = ""
+        pause.run(addresses)
+    move.announce("target opened")
+    move.hold(False)
+    move.platform.poolers.update(addresses)
+    held_s = time.monotonic() - (move.memory.paused_at or 0.0)
+    log.info("move: switched; the pooler pods held their clients for %.1f s", held_s)
+    move.announce("clients released")
+
+
+def _record_failed_pause(move: Context, why: str, *, has_begun: bool) -> None:
+    """Let the source serve again. A pause that has locked it is repeated only at an operator's request."""
+    memory = move.memory
+    if why != memory.switch_error:
+        log.warning("move: the pause failed: %s", why)
+    memory.switch_error = why
+    if has_begun:
+        log.warning("move: %s", _give_up(move))
+        move.forget_replica()
+        memory.failed_holds += 1
+        memory.switch_at = time.monotonic() + back_off_s(memory.failed_holds, RETRY_S, RETRY_MAX_S)
+    with suppress(*ERRORS):
+        state = move.load()
+        if state and state.phase != "switched" and (state.failed_pause or memory.requested_pause):
+            move.save(replace(state, failed_pause=why))
+        if state and (state.phase == "switched" or state.failed_pause or memory.requested_pause):
+            memory.switch_error = ""
+
+
 def _start_over(move: Context, state: State) -> str:
     with Scope(STEP_S) as scope:
         if blockers := move.why_occupied(scope, state.databases):
@@ -75,6 +147,8 @@ def _start_over(move: Context, state: State) -> str:
 
 def _compare(move: Context) -> str:
     replica = move.memory.replica
+    if move.pauses:
+        raise MoveError("with move.pause, the switch itself compares the copy")
     if replica is None or replica.is_busy:
         raise MoveError("the copy or a comparison has not finished; see `ha move`")
     move.memory.blockers = []
@@ -87,9 +161,8 @@ def _stop_or_start(move: Context, state: State, action: str) -> str:
         raise MoveError(RESTORED)
     move.forget_replica()
     move.memory = Memory(move.memory.epoch, move.memory.lineage, holds=move.memory.holds)
-    move.save(
-        replace(state, phase="stopping" if action == "stop" else "checking", lineage=move.memory.lineage)
-    )
+    again = replace(state, lineage=move.memory.lineage, failed_pause="")
+    move.save(replace(again, phase="stopping" if action == "stop" else "checking"))
     return "removing the copy" if action == "stop" else "starting from the beginning"
 
 
@@ -156,7 +229,7 @@ def _give_up(move: Context) -> str:
 def _require_ready(move: Context, scope: Scope, *, disconnect: bool) -> list[str]:
     """Return the pooler pods' addresses. Raises MoveError if a switch would fail or cut clients off."""
     state, memory, poolers = move.state, move.memory, move.platform.poolers
-    if (why := move.why_not_ready()) or state is None or memory.replica is None:
+    if (why := move.why_not_ready()) or state is None:
         raise MoveError(f"not ready: {why}")
     if memory.direct_clients and not disconnect:
         raise MoveError(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -18,12 +18,13 @@ from ha.move.final_comparison import Comparison
 from ha.move.poolers import Poolers
 from ha.move.replica import Replica
 from ha.move.scope import Job, MoveError, Scope, Session
+from ha.move.snapshot_copy import SnapshotCopy
 from ha.move.source import Source, locate
 from ha.move.state import State
 from ha.move.switch import why_not_ready
 from ha.move.target import Target
 
-__all__ = ["ERRORS", "RESTORED", "STEP_S", "Context", "Memory", "Platform"]
+__all__ = ["ERRORS", "RESTORED", "STEP_S", "Context", "Memory", "Platform", "Trial"]
 
 log = logging.getLogger("ha.move")
 ERRORS = (MoveError, SettingsError, psycopg2.Error, OSError)
@@ -46,6 +47,14 @@ class Platform:
     poolers: Poolers
 
 
+@dataclass(frozen=True)
+class Trial:
+    """A trial copy that has passed."""
+
+    seconds: float
+    notes: Sequence[str]
+
+
 @dataclass
 class Memory:
     """What the mover knows only while this instance stays primary."""
@@ -57,6 +66,8 @@ class Memory:
     compared: Comparison | None = None
     """The result of `final_comparison`, once it has finished."""
     holds: bool = False
+    hold_s: float = 0.0
+    """The time limit of the hold, if it may take longer than a switch."""
     blockers: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     direct_clients: list[str] = field(default_factory=list)
@@ -71,6 +82,17 @@ class Memory:
     switch_error: str = ""
     failed_holds: int = 0
     switch_at: float = 0.0
+    needs_restart: bool = False
+    """Whether nothing blocks the move but a parameter of the source that takes a restart."""
+    trial: Trial | None = None
+    trial_error: str = ""
+    trial_at: float = 0.0
+    checked: SnapshotCopy | None = None
+    """The source's schema as of the last checks that have passed after the trial. A pause copies it."""
+    requested_pause: dict[str, bool] | None = None
+    """The options of `ha move switch`, until its pause has ended."""
+    paused_at: float | None = None
+    is_stop_requested: bool = False
 
 
 class Context:
@@ -86,6 +108,17 @@ class Context:
         """Whether `state` is the acknowledged state. A failed write leaves that in doubt until the next load."""
         self._home_scope = Scope()
         self._home: Session | None = None
+
+    @property
+    def pauses(self) -> bool:
+        """Whether the rows are copied during one pause, instead of being replicated."""
+        return bool(self.config.get("pause"))
+
+    @property
+    def has_passed_trial(self) -> bool:
+        """Whether the trial copy has passed and is discarded, and the checks have passed since."""
+        is_checking = self.state is not None and self.state.phase == "checking"
+        return is_checking and self.memory.checked is not None and not self.memory.blockers
 
     def is_primary(self) -> bool:
         """Return whether this instance is primary, and forget everything from an earlier epoch."""
@@ -185,6 +218,11 @@ class Context:
     def why_not_ready(self) -> str:
         """Return why the switch is not possible now, or ""."""
         replica = self.memory.replica
+        if self.pauses:
+            waits_for = "the checks" if self.memory.trial else "the trial copy"
+            return (
+                "" if self.has_passed_trial else next(iter(self.memory.blockers), f"waiting for {waits_for}")
+            )
         if replica is None:
             return "there is no copy yet"
         why = why_not_ready(differences=replica.differences, lag_s=replica.lag_s, is_busy=replica.is_busy)

@@ -16,12 +16,12 @@ from ha.move.scope import Scope, Session, brief
 from ha.move.source import Source
 from ha.move.source_fence import ADMINISTRATOR, open_writers, other_logins, other_writers
 from ha.move.target import Target
-from ha.move.traps import TRAPS
+from ha.move.traps import traps_of
 
 __all__ = ["LOCALE", "collect", "login_refusal"]
 
 SERVER = """
-SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size') <> '-1',
+SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size', true) IS DISTINCT FROM '-1',
     least(current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots),
         current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication)),
     pg_has_role('pg_read_all_stats', 'USAGE') AND pg_has_role('pg_signal_backend', 'USAGE'),
@@ -69,7 +69,10 @@ WHERE heir.rolname = %s AND relkind IN ('r', 'p', 'v', 'm') AND pg_get_userbyid(
 AND NOT pg_has_role(heir.oid, relowner, 'USAGE') AND (relrowsecurity OR EXISTS (
     SELECT FROM unnest(CASE WHEN relkind IN ('r', 'p') THEN '{{SELECT,INSERT,UPDATE,DELETE}}'::text[]
         ELSE '{{SELECT}}' END) needed
-    WHERE NOT has_table_privilege(heir.oid, coalesce(pg_partition_root(t.oid), t.oid), needed)))
+    WHERE NOT has_table_privilege(heir.oid, (
+        WITH RECURSIVE up (id, depth) AS (SELECT t.oid, 0 UNION ALL SELECT inhparent, depth + 1
+            FROM up JOIN pg_inherits ON inhrelid = id JOIN pg_class c ON c.oid = id AND c.relispartition)
+        SELECT id FROM up ORDER BY depth DESC LIMIT 1), needed)))
 ORDER BY 2 DESC, 1
 """
 """Finds those of some roles' tables whose new owner would gain rights. A partition is used through its root."""
@@ -87,6 +90,8 @@ def collect(
     owners: Mapping[str, str],
     logins: Mapping[str, tuple[str, str]],
     volume: Path,
+    *,
+    pauses: bool = False,
 ) -> ServerFacts:
     """Return the facts. `logins` has each moving role's password, and a database on the source that it may use."""
     first = next(iter(databases.values()))
@@ -108,7 +113,9 @@ def collect(
         source.major,
         target_major,
         {
-            ours: _database(source.admin(scope, theirs), target.admin(scope, ours), logins, owners[ours])
+            ours: _database(
+                source.admin(scope, theirs), target.admin(scope, ours), logins, owners[ours], pauses=pauses
+            )
             for ours, theirs in databases.items()
         },
         roles,
@@ -116,13 +123,14 @@ def collect(
         limits_slots,
         free_slots,
         sees_sessions,
-        _error_of(lambda: scope.close(source.walsender(scope, first))),
+        "" if pauses else _error_of(lambda: scope.close(source.walsender(scope, first))),
         shutil.disk_usage(volume).free,
         target_workers,
         standby_names,
         is_bitnami,
         admin.column(OTHER_DATABASES, (list(databases.values()),)),
         [ours for ours, theirs in databases.items() if has_tls and ours != theirs],
+        pauses=pauses,
     )
 
 
@@ -158,7 +166,9 @@ def _rehearse_closing(admin: Session, role: str) -> str:
     return error
 
 
-def _database(there: Session, here: Session, roles: Collection[str], owner: str) -> DatabaseFacts:
+def _database(
+    there: Session, here: Session, roles: Collection[str], owner: str, *, pauses: bool
+) -> DatabaseFacts:
     [(size, encoding, old_owner)] = there.rows(DATABASE)
     administrators = set(there.column(ADMINISTRATORS)) - set(roles)
     ownership = privileges.read(there, builtin=True)
@@ -173,7 +183,7 @@ def _database(there: Session, here: Session, roles: Collection[str], owner: str)
         here.column(LOCALE)[0],
         sorted(theirs.keys() - ours.keys()),
         privileges.used_roles(ownership) - administrators | set(there.column(POLICY_ROLES)),
-        {kind: sorted(there.column(trap.query)) for kind, trap in TRAPS.items()},
+        {kind: sorted(there.column(trap.query)) for kind, trap in traps_of(pauses=pauses).items()},
         there.column(CTYPE)[0],
         here.column(CTYPE)[0],
         open_writers(there, roles),

@@ -53,7 +53,9 @@ class Mover:
         epoch, _ = self._move.platform.term() or (None, "")
         if not self._move.is_known or epoch is None or epoch != memory.epoch:
             return None
-        return states.route(state, memory.lineage, self._move.config["port"], hold=memory.holds)
+        return states.route(
+            state, memory.lineage, self._move.config["port"], hold=memory.holds, hold_s=memory.hold_s
+        )
 
     def outcome(self) -> dict[str, bool]:
         """Return the route after a switch: `switched` if the source's clients belong here, or else `reopened`.
@@ -80,7 +82,11 @@ class Mover:
             "lag_s": replica and replica.lag_s,
             "tables": sum(len(one.tables) for one in replica.databases) if replica else 0,
             "differences": replica and replica.differences,
-            "ready": bool(state and state.phase == "following" and not self._move.why_not_ready()),
+            "ready": self._is_ready(),
+            "tried": self._move.has_passed_trial,
+            "pause_s": memory.trial.seconds if memory.trial and self._move.pauses else None,
+            "paused_s": None if (since := memory.paused_at) is None else round(time.monotonic() - since),
+            "failed_pause": state.failed_pause if state and memory.paused_at is None else "",
             "switch_declared": memory.switches,
             "blockers": [*memory.blockers, *filter(None, [memory.switch_error])],
             "notes": list(
@@ -95,6 +101,12 @@ class Mover:
             "source_reopened": bool(state and state.phase == "switched" and memory.is_source_closed is False),
             "finished": bool(state and state.is_finished),
         }
+
+    def _is_ready(self) -> bool:
+        move = self._move
+        if move.pauses:
+            return move.has_passed_trial and move.memory.requested_pause is None
+        return bool(move.state and move.state.phase == "following" and not move.why_not_ready())
 
     def _step(self) -> str:
         replica, comparison = self._move.memory.replica, self._move.memory.final_comparison
@@ -116,7 +128,14 @@ class Mover:
 
     def command(self, action: str, *, disconnect: bool = False) -> str:
         """Run `switch`, `stop`, `start` or `compare`, and return the message. Raises one of ERRORS."""
-        if not self._lock.acquire(timeout=STEP_S):
+        memory = self._move.memory
+        # A pause keeps the lock until it has ended.
+        if action in ("switch", "compare") and memory.paused_at is not None:
+            return "the pause is in progress"
+        memory.is_stop_requested = action == "stop"
+        is_locked = self._lock.acquire(timeout=STEP_S)
+        memory.is_stop_requested = False
+        if not is_locked:
             raise MoveError("the previous step is still running; see `ha move`")
         try:
             return run_command(self._move, action, disconnect=disconnect)

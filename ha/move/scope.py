@@ -178,6 +178,11 @@ class Job:
         """Whether the work has not finished yet."""
         return self._thread.is_alive()
 
+    def wait(self, within_s: float) -> bool:
+        """Return whether the work has finished within this time."""
+        self._thread.join(within_s)
+        return not self.is_running
+
     def cancel(self) -> None:
         """Interrupt the work, and wait until it has stopped."""
         self._scope.interrupt()

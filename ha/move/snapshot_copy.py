@@ -22,10 +22,13 @@ HAS_ITS_FILE = "SELECT FROM pg_class WHERE oid = %s::regclass AND relfilenode = 
 
 
 class SnapshotCopy(Replica):
-    """Call `start_trial`, or `prepare` and then `load`."""
+    """Adds the copies that do not replicate: call `start_trial`, or `prepare` and then `load`."""
+
+    is_trial = False
 
     def start_trial(self, owners: Mapping[str, str], *, with_rows: bool) -> None:
         """Copy and compare in the background, while the applications write. Without rows, the source is only read."""
+        self.is_trial = True
         self.job = Job(own := Scope(), lambda: self._try(own, owners, with_rows=with_rows))
 
     def prepare(self, scope: Scope) -> None:

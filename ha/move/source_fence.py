@@ -24,6 +24,8 @@ __all__ = [
     "other_writers",
     "reopen",
     "terminate",
+    "terminate_all",
+    "terminate_idle_from",
 ]
 
 WAIT_S = 5.0
@@ -40,6 +42,10 @@ SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY (%s) 
 TERMINATE_IDLE = """
 SELECT CASE WHEN state = 'idle' THEN pg_terminate_backend(pid) END FROM pg_stat_activity
 WHERE usename = ANY (%s) AND datname = ANY (%s)
+"""
+TERMINATE_ALL = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = ANY (%s) AND application_name <> %s
+AND (backend_type = 'client backend' OR wait_event_type = 'Lock' AND usesysid IS NOT NULL)
 """
 STANDBYS_BEHIND = """
 SELECT application_name FROM pg_stat_replication WHERE replay_lsn IS NOT NULL AND flush_lsn < %s::pg_lsn
@@ -116,6 +122,24 @@ def terminate(scope: Scope, admin: Session, roles: Collection[str], databases: C
 
     if not scope.wait(is_quiet, WAIT_S):
         raise MoveError("a session on the source does not exit, or a login does not finish")
+
+
+def terminate_idle_from(
+    scope: Scope,
+    admin: Session,
+    addresses: Collection[str],
+    roles: Collection[str],
+    databases: Collection[str],
+) -> None:
+    """Terminate the roles' sessions from these addresses, as far as they are between transactions within GRACE_S."""
+    query = f"{TERMINATE_IDLE} AND host(client_addr) = ANY (%s)"
+    scope.wait(lambda: not admin.rows(query, (list(roles), list(databases), list(addresses))), GRACE_S)
+
+
+def terminate_all(scope: Scope, admin: Session, name: str, databases: Collection[str]) -> None:
+    """Terminate every client's session in these databases but the move's, and wait for them. Raises MoveError."""
+    if not scope.wait(lambda: not admin.rows(TERMINATE_ALL, (list(databases), name)), WAIT_S):
+        raise MoveError("a session on the source does not exit")
 
 
 def await_standbys(scope: Scope, admin: Session) -> None:

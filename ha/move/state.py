@@ -53,6 +53,8 @@ class State:
     switched_at: float = 0.0
     timeline: str = ""
     """The source's timeline at the switch, or when it was last seen after that."""
+    failed_pause: str = ""
+    """Why the last pause failed. While this is set, `move.switch` begins no other one."""
 
     @property
     def is_finished(self) -> bool:
@@ -101,14 +103,17 @@ def next_step(state: State | None, databases: Mapping[str, str], lineage: str, *
     return "check" if state.phase == "checking" and not (state.is_loaded or state.is_published) else "discard"
 
 
-def route(state: State | None, lineage: str, port: int, *, hold: bool) -> dict[str, Any]:
-    """Return where the pooler pods lead the moving databases' clients (ha/pgpool/move_route.py). Empty means here."""
+def route(state: State | None, lineage: str, port: int, *, hold: bool, hold_s: float = 0.0) -> dict[str, Any]:
+    """Return where the pooler pods lead the moving databases' clients (ha/pgpool/move_route.py). Empty means here.
+
+    `hold_s` is the time limit of a hold that may take longer than a switch.
+    """
     if state is None or state.phase == "switched" or not state.address:
         return {}
     if state.lineage not in ("", lineage):
         # A restored copy of this deployment, such as a staging system, must not write to the real source.
         return {}
-    source = {"address": state.address, "port": port}
+    source = {"address": state.address, "port": port} | ({"hold_s": hold_s} if hold and hold_s else {})
     return {"databases": dict(state.databases), "roles": list(state.roles), "hold": hold, **source}
 
 

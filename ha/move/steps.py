@@ -9,12 +9,12 @@ from dataclasses import replace
 
 from ha.base.process import back_off_s
 from ha.databases.declared import Declared
-from ha.move import facts, source_fence
+from ha.move import facts, source_fence, trial
 from ha.move import state as states
 from ha.move.checks import findings, is_same_locale
 from ha.move.context import RESTORED, Context, Memory
-from ha.move.replica import Replica
 from ha.move.scope import MoveError, Scope, quoted
+from ha.move.snapshot_copy import SnapshotCopy
 from ha.move.source import Source, create_owner, remove_objects
 from ha.move.state import State
 from ha.move.target import SUBSCRIBER
@@ -84,8 +84,12 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
     if blockers := move.why_occupied(scope, state.databases) or _why_foreign(move, scope, owners):
         return blockers
     _apply_locales(move, scope, state, declared)
-    replica, logins = Replica(scope, source, move.target, state, move.announce), move.logins(state)
-    seen = facts.collect(scope, source, move.target, state.databases, owners, logins, move.settings.volume)
+    # This reads the schema, which has to precede the checks.
+    replica, logins = SnapshotCopy(scope, source, move.target, state, move.announce), move.logins(state)
+    volume = move.settings.volume
+    seen = facts.collect(
+        scope, source, move.target, state.databases, owners, logins, volume, pauses=move.pauses
+    )
     missing = sorted(set(owners.values()) - seen.roles.keys()) if move.config.get("create_owner") else []
     is_waived = move.config.get("allow_unlimited_slot", False)
     found = findings(seen, declared, logins, allow_unlimited_slot=is_waived, creates_owner=bool(missing))
@@ -94,6 +98,10 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
         return blockers
     if missing:
         return _create_owners(scope, source, {role: logins[role] for role in missing})
+    if move.pauses or memory.needs_restart:
+        _note_direct_clients(move, scope, source, state)
+        return trial.start_once(move, state, replica, owners)
+    memory.checked = None
     move.save(replace(state, phase="copying", copies=state.copies + 1, is_loaded=True, is_published=True))
     replica.start(scope, owners)
     memory.replica = replica
@@ -132,6 +140,8 @@ def _follow(move: Context, scope: Scope, state: State) -> list[str]:
     memory, replica = move.memory, move.memory.replica
     assert replica is not None
     source, state = move.locate(scope, state)
+    if isinstance(replica, SnapshotCopy) and replica.is_trial:
+        return trial.follow(move, scope, state, source, replica)
     if why := replica.why_invalid(scope, source):
         log.warning("move: starting over: %s", why)
         memory.failures, memory.restarted_because = memory.failures + 1, why
@@ -141,14 +151,18 @@ def _follow(move: Context, scope: Scope, state: State) -> list[str]:
     if replica.copy_s is not None and state.phase == "copying":
         memory.failures = 0
         state = move.save(replace(state, phase="following"))
-    admin, theirs = source.admin(scope, replica.databases[0].theirs), list(state.databases.values())
-    poolers = move.platform.poolers.addresses()
-    memory.direct_clients = source_fence.direct_clients(admin, state.name, state.roles, theirs, poolers)
+    _note_direct_clients(move, scope, source, state)
     memory.notes = list(dict.fromkeys([*memory.notes, *replica.notes]))
     replica.follow(scope)
     if replica.job and not replica.is_busy and replica.job.error:
         return [f"the comparison failed ({replica.job.error}); run `ha move compare`"]
     return replica.differences or []
+
+
+def _note_direct_clients(move: Context, scope: Scope, source: Source, state: State) -> None:
+    theirs, poolers = list(state.databases.values()), move.platform.poolers.addresses()
+    admin = source.admin(scope, theirs[0])
+    move.memory.direct_clients = source_fence.direct_clients(admin, state.name, state.roles, theirs, poolers)
 
 
 def _discard(move: Context, scope: Scope, state: State) -> list[str]:
@@ -206,7 +220,7 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
         if memory.final_comparison and memory.final_comparison.is_running:
             return []
         move.target.drop_roles(scope, state.name, state.databases)
-        state = move.save(replace(_with_verdict(state, memory), is_loaded=False))
+        state = move.save(replace(state if state.result else _with_verdict(state, memory), is_loaded=False))
         memory.final_comparison = None
     if state.lineage not in ("", memory.lineage):
         return []

@@ -20,7 +20,7 @@ from ha.move.replica import MARK_S, Replica
 from ha.move.scope import MoveError, Scope
 from ha.move.target import Target, force_row_security
 
-__all__ = ["Switch", "drain", "why_not_ready"]
+__all__ = ["Closing", "Switch", "drain", "why_not_ready"]
 
 DRAIN_ATTEMPTS, SERVE_S = 10, 0.5
 """PgBouncer is paused this often at most, and serves its clients in between, until no transaction is open."""
@@ -54,35 +54,19 @@ def drain(poolers: Poolers, addresses: Collection[str], hold: Callable[[bool], N
     raise MoveError("a transaction through PgBouncer stays open; try again when it has finished")
 
 
-class Switch:
-    """One attempt. All sessions are opened first, so that no login adds to the write downtime."""
+class Closing:
+    """Closes the source, for a switch with or without a pause. Call `check` first. Methods raise MoveError."""
 
-    def __init__(
-        self, scope: Scope, replica: Replica, target: Target, announce: Callable[[str], None]
-    ) -> None:
+    def __init__(self, scope: Scope, replica: Replica, announce: Callable[[str], None]) -> None:
         source = replica.source
-        self._scope, self._replica, self._announce, self._name = scope, replica, announce, source.name
-        self._sessions = [
-            Sessions(
-                one,
-                source.admin(scope, one.theirs),
-                target.admin(scope, one.ours),
-                (source.reader(scope, one.theirs), target.reader(scope, one.ours)),
-            )
-            for one in replica.databases
-        ]
-        self._admin = self._sessions[0].there
+        self._scope, self._announce, self._name = scope, announce, source.name
+        self.sessions = [(one, source.admin(scope, one.theirs)) for one in replica.databases]
+        self._admin = self.sessions[0][1]
         self._databases = [one.theirs for one in replica.databases]
 
     def check(self, roles: Collection[str]) -> list[str]:
-        """Return the roles to close. Raises MoveError if the switch would be unsafe."""
-        for database, there, here, _ in self._sessions:
-            if database.read_digest(here) != database.compared_digest:
-                raise MoveError(f"the schema of {database.ours} has changed here; run `ha move compare`")
-            if names := self._replica.differing_parameters(self._scope, database):
-                raise MoveError(
-                    f"database {database.ours}: the parameter {names[0]} differs; run `ha move start`"
-                )
+        """Return the roles to close, unless something else could write afterwards."""
+        for database, there in self.sessions:
             if writers := source_fence.open_writers(there, roles):
                 raise MoveError(source_fence.OPEN_WRITER.format(writers[0]))
             # The query takes longer to plan than to run, and runs again while the clients wait.
@@ -91,21 +75,72 @@ class Switch:
         if not closed:
             raise MoveError("none of the declared roles can log in to the source")
         self._require_no_writers(closed)
-        self._require_same_schema()
+        self.require_same_schema()
         return closed
 
-    def freeze_source(self, closed: Collection[str]) -> None:
-        """Close the source, and return when the target has all of its rows and sequences. Raises MoveError."""
+    def close(self, closed: Collection[str], *, terminates_all: bool = False) -> None:
+        """Return when nothing can write any more. Another role's session is an error, unless `terminates_all`."""
         source_fence.await_logins(self._scope, self._admin)
         source_fence.close(self._admin, closed, self._databases)
         self._announce("source closed")
         source_fence.terminate(self._scope, self._admin, closed, self._databases)
         source_fence.await_standbys(self._scope, self._admin)
-        self._require_no_writers(closed)
+        if terminates_all:
+            source_fence.terminate_all(self._scope, self._admin, self._name, self._databases)
+        else:
+            self._require_no_writers(closed)
         self._announce("sessions terminated")
+
+    def _require_no_writers(self, closed: Collection[str]) -> None:
+        for database, there in self.sessions:
+            if writers := source_fence.other_writers(there, self._name, closed):
+                raise MoveError(
+                    f"these could still write to {database.theirs}; end them first: {', '.join(writers)}"
+                )
+
+    def require_same_schema(self) -> None:
+        """Raise MoveError if the source's schema has changed since the checks."""
+        for database, there in self.sessions:
+            if change := database.schema_change(there, there.column("EXECUTE digest")[0]):
+                raise MoveError(change)
+
+
+class Switch:
+    """One attempt. All sessions are opened first, so that no login adds to the write downtime."""
+
+    def __init__(
+        self, scope: Scope, replica: Replica, target: Target, announce: Callable[[str], None]
+    ) -> None:
+        source = replica.source
+        self._scope, self._replica, self._announce, self._name = scope, replica, announce, source.name
+        self._closing = Closing(scope, replica, announce)
+        self._sessions = [
+            Sessions(
+                one,
+                there,
+                target.admin(scope, one.ours),
+                (source.reader(scope, one.theirs), target.reader(scope, one.ours)),
+            )
+            for one, there in self._closing.sessions
+        ]
+
+    def check(self, roles: Collection[str]) -> list[str]:
+        """Return the roles to close. Raises MoveError if the switch would be unsafe."""
+        for database, _, here, _ in self._sessions:
+            if database.read_digest(here) != database.compared_digest:
+                raise MoveError(f"the schema of {database.ours} has changed here; run `ha move compare`")
+            if names := self._replica.differing_parameters(self._scope, database):
+                raise MoveError(
+                    f"database {database.ours}: the parameter {names[0]} differs; run `ha move start`"
+                )
+        return self._closing.check(roles)
+
+    def freeze_source(self, closed: Collection[str]) -> None:
+        """Close the source, and return when the target has all of its rows and sequences. Raises MoveError."""
+        self._closing.close(closed)
         marks = [write_mark(one.there, self._name) for one in self._sessions]
         # The marks travel meanwhile.
-        self._require_same_schema()
+        self._closing.require_same_schema()
         self._await_marks(marks)
         self._announce("changes arrived")
         for database, _, here, readers in self._sessions:
@@ -119,18 +154,6 @@ class Switch:
         for (database, there, here, _), mark in zip(self._sessions, marks, strict=True):
             if not arrives(self._scope, there, here, self._name, database.slot, mark, ARRIVAL_S):
                 raise MoveError(f"the source's last changes did not arrive within {ARRIVAL_S:g} s")
-
-    def _require_no_writers(self, closed: Collection[str]) -> None:
-        for database, there, _, _ in self._sessions:
-            if writers := source_fence.other_writers(there, self._name, closed):
-                raise MoveError(
-                    f"these could still write to {database.theirs}; end them first: {', '.join(writers)}"
-                )
-
-    def _require_same_schema(self) -> None:
-        for database, there, _, _ in self._sessions:
-            if change := database.schema_change(there, there.column("EXECUTE digest")[0]):
-                raise MoveError(change)
 
     def compare(self) -> Comparison:
         """Compare the snapshots that were taken while neither side accepted writes."""

@@ -36,7 +36,6 @@ WITHIN_S, TICK_S = 60, 0.05
 PARAMETERS = """
 listen_addresses = '127.0.0.1'
 wal_level = logical
-max_slot_wal_keep_size = 1GB
 wal_retrieve_retry_interval = 100ms
 max_prepared_transactions = 2
 password_encryption = scram-sha-256
@@ -155,7 +154,7 @@ def server(side: str, standby_of: Server | None = None, copy_of: Path | None = N
                 ["cp", "--archive", copy_of or _template(made.programs), folder / "data"], check=True
             )
             with (folder / "data" / "postgresql.conf").open("a") as conf:
-                conf.write(PARAMETERS)
+                conf.write(PARAMETERS + ("max_slot_wal_keep_size = 1GB\n" if made.major >= 13 else ""))
         made.start()
         yield made
     finally:
