@@ -57,9 +57,9 @@ def routes(pool: Pool, token: str | Callable[[str], bool], recycler: Recycler | 
         return Answer(200 if age < STUCK_S else 503, f"the agent's loop last ran {age:.1f} s ago")
 
     def ready(_: Any) -> Answer:
-        """Report whether SQL through pgpool worked recently, or PgBouncer's clients wait for a major upgrade."""
+        """Report whether SQL through pgpool worked recently, or PgBouncer's clients are in a long hold."""
         if pool.pooled and pool.pooled.is_in_long_hold and not probe.is_stopped:
-            return Answer(200, "PgBouncer holds its clients during a major upgrade")
+            return Answer(200, "PgBouncer holds its clients during a major upgrade or a move's pause")
         return Answer(200 if probe.ready else 503, f"SELECT 1 through pgpool: {probe.last}")
 
     def serving(_: Any) -> Answer:

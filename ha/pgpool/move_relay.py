@@ -29,7 +29,7 @@ __all__ = [
 ]
 
 FORWARDED = b"forward\n"
-"""A forwarder pod sends this first, and gets it back once its session has a server."""
+"""A forwarder pod sends this first, and gets it back once its session has a server, or waits for a pause."""
 HEADER = len(FORWARDED)
 """The size of the length and the code that begin a client's first message."""
 ENCRYPTION_REQUESTS, CANCEL_REQUEST = (80877103, 80877104), 80877102
@@ -38,7 +38,9 @@ MAX_STARTUP_BYTES = 10000
 CHUNK_BYTES = 1 << 16
 STARTUP_S, CONNECT_S, RETRY_S = 15.0, 2.0, 0.05
 WAIT_S = 30.0
-"""How long a login waits for a server. This is longer than a switch can hold it."""
+"""How long a login waits for a server. This is longer than a switch can hold it, and a pause does not count."""
+ESTABLISHED = b"\x01"
+"""The first byte of TCP_INFO while neither side has closed the connection."""
 KEEPALIVE = {socket.TCP_KEEPIDLE: 10, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}
 CLOSED = (OSError, EOFError)
 
@@ -53,6 +55,7 @@ class Destination:
     - databases: the name on that server of each database that has another name here.
     - takes_forwarded: whether this server is known to have the data that the source's own clients expect.
     - closes_forwarded: whether those clients are back on the source, so that their open sessions must not write here.
+    - is_paused: whether sessions wait for the copy of a pause, which may take minutes.
     """
 
     address: str = ""
@@ -61,6 +64,7 @@ class Destination:
     requires_tls: bool = False
     takes_forwarded: bool = False
     closes_forwarded: bool = False
+    is_paused: bool = False
 
 
 class Refused(Exception):
@@ -93,6 +97,12 @@ def _keep_alive(writer: asyncio.StreamWriter) -> None:
         connection.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
+def _has_left(writer: asyncio.StreamWriter) -> bool:
+    """Return whether the peer has closed, also if its last bytes have not been read."""
+    connection = writer.get_extra_info("socket")
+    return writer.is_closing() or connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != ESTABLISHED
+
+
 async def open_stream(host: str, port: int, cleanup: ExitStack) -> Stream:
     """Connect, and leave the closing to `cleanup`. Raises OSError."""
     reader, writer = await asyncio.wait_for(asyncio.open_connection(host, port), CONNECT_S)
@@ -101,11 +111,15 @@ async def open_stream(host: str, port: int, cleanup: ExitStack) -> Stream:
     return reader, writer
 
 
-async def retried(attempt: Callable[[], Awaitable[Result | None]]) -> Result:
+async def retried(
+    attempt: Callable[[], Awaitable[Result | None]], is_paused: Callable[[], bool] = bool
+) -> Result:
     """Repeat an attempt to reach a server until it has a result. Raises Refused."""
     with suppress(TimeoutError):
-        async with asyncio.timeout(WAIT_S):
+        async with asyncio.timeout(WAIT_S) as timeout:
             while True:
+                if is_paused():
+                    timeout.reschedule(asyncio.get_running_loop().time() + WAIT_S)
                 try:
                     if (result := await attempt()) is not None:
                         return result
@@ -189,6 +203,9 @@ class Relay:
 
         async def connect() -> tuple[Stream, Destination] | None:
             to = self._to
+            if to.is_paused and _has_left(client[1]):
+                # After a long pause, the abandoned logins would take all of the server's connection slots.
+                raise Refused("the client has left")
             if not to.address or (is_forwarded and not to.takes_forwarded):
                 return None
             server = await open_stream(to.address, to.port, cleanup)
@@ -197,12 +214,18 @@ class Relay:
                 return None
             return server, to
 
-        server, to = await retried(connect)
+        async def accept_forwarded() -> bytes:
+            client[1].write(FORWARDED)
+            return await _read(client[0], HEADER)
+
+        # Without an answer, the forwarder would give up its sessions and become unready.
+        if is_accepted := is_forwarded and self._to.is_paused:
+            header = await accept_forwarded()
+        server, to = await retried(connect, lambda: self._to.is_paused)
         self._sessions[server[1]] = (to.address, to.port), is_forwarded
         cleanup.callback(self._sessions.pop, server[1])
-        if is_forwarded:
-            client[1].write(FORWARDED)
-            header = await _read(client[0], HEADER)
+        if is_forwarded and not is_accepted:
+            header = await accept_forwarded()
         await _pass_startup(client, server, header, to)
         await pipe(client, server)
 

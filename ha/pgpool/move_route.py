@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import subprocess
 import sys
 import threading
@@ -24,13 +25,18 @@ from ha.pgpool.move_relay import Destination
 from ha.pgpool.pgbouncer_control import PooledPort
 from ha.pgpool.pgbouncer_process import Redirects
 
-__all__ = ["MoveRoute", "RelayProcess", "destination", "next_redirects"]
+__all__ = ["MoveRoute", "RelayProcess", "destination", "is_held", "next_redirects"]
 
 log = logging.getLogger("ha.pooled")
 RELAY_PORT = 5434
 REQUEST_S, DRAIN_S = 1.0, 0.5
 MAX_HOLD_S = 25.0
 """A hold pauses all databases, so it ends after this time even if no primary releases it."""
+
+
+def is_held(route: Mapping[str, Any], held_s: float, silent_s: float) -> bool:
+    """Return whether a hold goes on. That of a pause has its own limit, for as long as a primary confirms it."""
+    return held_s < MAX_HOLD_S or (held_s < route.get("hold_s", 0) and silent_s < MAX_HOLD_S)
 
 
 def next_redirects(before: Redirects, route: Mapping[str, Any], passwords: Mapping[str, str]) -> Redirects:
@@ -50,7 +56,7 @@ def destination(
 ) -> Destination:
     """Return where the relay leads. Before a move has begun that is pgpool, but not for the source's own clients."""
     if route is None or hold:
-        return Destination()
+        return Destination(is_paused=bool(route and route.get("hold_s")))
     if "databases" not in route:
         is_switched, is_reopened = bool(route.get("switched")), bool(route.get("reopened"))
         return Destination(
@@ -104,6 +110,7 @@ class MoveRoute:
         self._relay, self._lock = relay, threading.Lock()
         self._route: Mapping[str, Any] | None = None
         self._held_since: float | None = None
+        self._fetched_at = 0.0
 
     def poll(self) -> None:
         """Fetch the route and apply it. Without an answer the last one stays. Raises OSError and CommandFailed."""
@@ -112,13 +119,15 @@ class MoveRoute:
             route = self._route = self._route if fetched is None else fetched
             now = time.monotonic()
             self._held_since = (self._held_since or now) if route and route.get("hold") else None
-            hold = self._held_since is not None and now - self._held_since < MAX_HOLD_S
+            self._fetched_at = self._fetched_at if fetched is None else now
+            since = self._held_since
+            hold = since is not None and is_held(route or {}, now - since, now - self._fetched_at)
             if self._relay:
                 sslmode = (self._settings.move or {}).get("sslmode", "")
                 self._relay.lead_to(destination(route, self._settings.port, sslmode, hold=hold))
             if route is not None:
                 redirects = next_redirects(self._pooled.pgbouncer.redirects, route, self._passwords())
-                self._pooled.redirect(redirects, hold=hold)
+                self._pooled.redirect(redirects, hold=hold, hold_s=math.ceil(route.get("hold_s", 0)))
 
     def update(self, _: Any) -> Answer:
         """Handle POST /move. The caller cannot choose the route, so the read token suffices."""

@@ -77,7 +77,7 @@ class PooledPort:
         self._peers: list[str] = []
         self._lost_at = -math.inf
         self._long_wait_until = -math.inf
-        """During a major upgrade: the monotonic time until which clients may wait for longer than usual."""
+        """During a major upgrade or a move's pause: the monotonic time until which clients may wait longer."""
         self._watch = SqlSession()
         self._watched: Upstream | None = None
         self._watched_as = ""
@@ -97,7 +97,7 @@ class PooledPort:
 
     @property
     def is_in_long_hold(self) -> bool:
-        """Whether clients are waiting for a major upgrade, or the queue from that wait may still exist."""
+        """Whether clients are waiting for a major upgrade or a move's pause, or their queue may still exist."""
         return time.monotonic() < self._long_wait_until
 
     @property
@@ -177,8 +177,11 @@ class PooledPort:
         if self._has_stale_logins:
             self._has_stale_logins = not self.pgbouncer.cut_off_logins()
 
-    def redirect(self, redirects: Redirects, *, hold: bool) -> None:
-        """Apply the route of a move. A change without a hold takes effect in the next round. Raises QueryFailed."""
+    def redirect(self, redirects: Redirects, *, hold: bool, hold_s: int = 0) -> None:
+        """Apply the route of a move. A change without a hold takes effect in the next round. Raises QueryFailed.
+
+        `hold_s` is the limit of a hold that is longer than clients usually wait.
+        """
         with self._lock:
             added = redirects.passwords.keys() - self.pgbouncer.redirects.passwords.keys()
             if added and self.pgbouncer.running and (known := added & self.pgbouncer.users()):
@@ -192,6 +195,9 @@ class PooledPort:
             if self._is_stopped or not self.pgbouncer.running or self.upstream is None:
                 return
             if hold:
+                if hold_s:
+                    self._long_wait_until = time.monotonic() + WAIT_S
+                    self.pgbouncer.let_clients_wait(hold_s + WAIT_S)
                 self._pause(MOVE_LOGINS_S, "the move is switching")
             elif was_held and self._watched == self.upstream:
                 # Without the watch session the primary may have failed, and the next round decides.

@@ -18,7 +18,8 @@ import pytest
 
 from ha.move.tests.servers import PASSWORDS, USER, refusal, until
 from ha.move.tests.test_move_with_servers import LEDGER, at_step, ids
-from ha.pgpool.move_relay import Destination
+from ha.pgpool.move_forwarder import CHECK_S, PATIENCE_S
+from ha.pgpool.move_relay import WAIT_S, Destination
 from ha.pgpool.move_route import RelayProcess, destination
 from ha.tests.local_postgres import free_port, rows
 
@@ -31,7 +32,7 @@ def is_open(port):
 
 
 def log_in(port, **more):
-    login = {"user": "shop", "password": PASSWORDS["shop"], "dbname": "shop", "connect_timeout": 20}
+    login = {"user": "shop", "password": PASSWORDS["shop"], "dbname": "shop", "connect_timeout": 90}
     return closing(psycopg2.connect(host="127.0.0.1", port=port, **login | more))
 
 
@@ -116,6 +117,28 @@ def test_a_declared_switch_closes_each_session_once_and_refuses_no_login(move, o
     assert not [one for one in errors if "connection to server at" in one]
     assert len(set(acknowledged)) == len(acknowledged)
     assert ids(move.source) < ids(move.target) >= set(acknowledged)
+
+
+def test_logins_wait_through_a_pause_that_outlasts_every_usual_limit(move, old_service, monkeypatch):
+    def wait():
+        assert "timeout expired" in refusal(lambda: log_in(old_service, connect_timeout=2, user="gone"))
+        time.sleep(max(WAIT_S, PATIENCE_S + 2 * CHECK_S))
+        assert is_open(old_service)
+
+    move.config["pause"] = True
+    move.until_ready()
+    move.poolers.update([])
+    until(lambda: is_open(old_service))
+    at_step(move, monkeypatch, "loaded", wait)
+    with application(old_service) as (acknowledged, errors):
+        until(lambda: len(acknowledged) > 20)
+        assert move.switch()["equal"]
+        known = len(acknowledged)
+        until(lambda: len(acknowledged) > known + 20)
+    assert len(errors) == 3
+    assert not [one for one in errors if "connection to server at" in one]
+    assert ids(move.source) < ids(move.target) >= set(acknowledged)
+    assert '"gone"' not in move.target.log
 
 
 def test_the_forwarder_stays_unready_while_the_relay_leads_to_an_empty_target(move, relay, old_service):

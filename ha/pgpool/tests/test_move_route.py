@@ -8,7 +8,7 @@ import pytest
 from ha.net.http import ConnectionFailed, Response
 from ha.pgpool import move_route
 from ha.pgpool.move_relay import Destination, renamed
-from ha.pgpool.move_route import MoveRoute, destination, next_redirects
+from ha.pgpool.move_route import MoveRoute, destination, is_held, next_redirects
 from ha.pgpool.pgbouncer_process import Redirects
 
 ROUTE = {"databases": {"shop": "old"}, "roles": ["shop"], "address": "192.0.2.1", "port": 5432, "hold": False}
@@ -20,7 +20,7 @@ class Pooled:
     def __init__(self):
         self.pgbouncer, self.holds = SimpleNamespace(redirects=Redirects()), None
 
-    def redirect(self, redirects, *, hold):
+    def redirect(self, redirects, *, hold, hold_s):
         self.pgbouncer.redirects, self.holds = redirects, hold
 
 
@@ -66,8 +66,17 @@ def test_a_hold_expires(poll, monkeypatch):
 
 
 @pytest.mark.parametrize(
+    ("hold_s", "held_s", "silent_s", "expected"),
+    [(0, 24, 24, True), (0, 26, 0, False), (600, 599, 24, True), (600, 601, 0, False), (600, 60, 26, False)],
+)
+def test_a_pause_holds_up_to_its_limit_while_a_primary_confirms_it(hold_s, held_s, silent_s, expected):
+    assert is_held({"hold_s": hold_s} if hold_s else {}, held_s, silent_s) == expected
+
+
+@pytest.mark.parametrize(
     ("route", "hold", "expected"),
     [
+        (ROUTE | {"hold_s": 600}, True, Destination(is_paused=True)),
         (None, False, Destination()),
         (ROUTE, True, Destination()),
         (ROUTE, False, Destination("192.0.2.1", 5432, {"shop": "old"}, True, takes_forwarded=True)),
