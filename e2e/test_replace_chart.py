@@ -1,4 +1,4 @@
-"""Replaces postgresql-ha under a running Gitea with the three commits of docs/how-to/bitnami.md, synced by Argo CD."""
+"""Replaces postgresql-ha under a running Gitea with the three commits of `kube-flask import`, synced by Argo CD."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -10,8 +10,7 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
-from e2e.applications.attempts import Outcome
-from e2e.applications.parent_chart import NAMESPACE, PAGE, ParentChart, merged
+from e2e.applications.parent_chart import NAMESPACE, ParentChart
 from e2e.conftest import Measured
 from e2e.support import helm
 from e2e.support.argo_cd import argo_cd
@@ -21,8 +20,8 @@ from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 
-ADD, SWITCH, REMOVE = (heading for heading in PAGE if heading[0].isdigit())
-SWITCH_S = 5
+ADD, SWITCH, REMOVE = "1. Add kube-flask", "2. Switch", "3. Remove the old chart"
+CLEAN_UP = "4. Delete the old database"
 OLD = "--selector=app.kubernetes.io/name=postgresql-ha"
 ENDING = "--output=jsonpath={.items[*].metadata.deletionTimestamp}"
 GITEA = "--selector=app=gitea", "--output=jsonpath={.items[*].status.containerStatuses[*].containerID}"
@@ -48,17 +47,17 @@ def chart(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Pare
 
 
 def add(chart: ParentChart) -> None:
+    chart.import_release()
     chart.follow(ADD)
-    assert chart.move()["ready"]
+    assert chart.move()["pause_s"]
     chart.gitea.wait_steady()
     chart.gitea.assert_nothing_lost(chart.old_sql)
 
 
 def switch(chart: ParentChart) -> None:
-    chart.write("my.yaml", merged(chart.read("my.yaml"), {"move": {"switch": True}}))
     chart.follow(SWITCH)
     status = eventually(chart.move, lambda now: now["finished"], within=DEADLINES.served)
-    assert (status["phase"], status["equal"]) == ("switched", True)
+    assert status["phase"] == "switched"
     issues = chart.old_sql("SELECT count(*) FROM issue")
     chart.gitea.wait_steady()
     chart.gitea.assert_nothing_lost(chart.new_sql)
@@ -67,8 +66,9 @@ def switch(chart: ParentChart) -> None:
 
 def remove(chart: ParentChart) -> None:
     password = chart.other("get", *PASSWORD)
-    chart.write("my.yaml", {key: value for key, value in chart.read("my.yaml").items() if key != "move"})
     chart.follow(REMOVE)
+    assert chart.old_sql("SELECT 1") == "1"
+    chart.follow(CLEAN_UP)
     eventually(lambda: chart.other("get", "pods", ENDING).strip(), "".__eq__, within=DEADLINES.drained)
     assert chart.other("get", "pods,services,secrets", OLD, "--output=name") == ""
     eventually(lambda: chart.other("get", *PASSWORD), password.__eq__, within=DEADLINES.served)
@@ -76,12 +76,11 @@ def remove(chart: ParentChart) -> None:
     chart.gitea.assert_nothing_lost(chart.new_sql)
 
 
-def timed(chart: ParentChart, step: Callable[[ParentChart], None], measured: Measured) -> Outcome:
+def timed(chart: ParentChart, step: Callable[[ParentChart], None], measured: Measured) -> None:
     began = time.time()
     step(chart)
     outcome = chart.gitea.since(began)
     measured(step.__name__, asdict(outcome) | {"took_s": round(time.time() - began)})
-    return outcome
 
 
 def test_three_commits_replace_the_chart_under_gitea(chart: ParentChart, measured: Measured) -> None:
@@ -90,7 +89,7 @@ def test_three_commits_replace_the_chart_under_gitea(chart: ParentChart, measure
         return values, chart.other("get", "pods", *GITEA), chart.other("get", *ADDRESS)
 
     before = application()
-    outcomes = {step: timed(chart, step, measured) for step in (add, switch, remove)}
+    for step in (add, switch, remove):
+        timed(chart, step, measured)
     assert application() == before
     assert chart.application.git("rev-list", "--count", "HEAD") == "4"
-    assert outcomes[switch].downtime_s < SWITCH_S

@@ -207,11 +207,23 @@ class Delivery:
             found.append(Edit(str(self.chart / "Chart.yaml"), set=condition))
         if self.tool:
             found += self._argo_cd(step) if self.tool == ARGO_CD else self._flux(step)
-        elif self.release.key:
+        if self.release.key and not self._manifest_values(step):
             found.append(
                 Edit(str(self.release.values_file or self.chart / "values.yaml"), set=self.values(step))
             )
         return [one for one in found if one.set or one.remove or one.nest]
+
+    def _manifest_values(self, step: int) -> dict[str, Any]:
+        """Return the values that a step must write into the Application or HelmRelease.
+
+        A values file of the chart is the better place, because it arrives together with the new templates.
+        """
+        declared, values = self.release.declared, self.values(step)
+        if not declared:
+            return {}
+        has_file = self.is_in_place and declared.is_in_git and self.release.key and not declared.secrets
+        is_overridden = any(at(declared.values, key) is not None for key in values)
+        return {} if has_file and not is_overridden else values
 
     def _temporary_settings(self) -> list[str]:
         """Return the settings that refer to objects which disappear with the old chart."""
@@ -263,10 +275,12 @@ class Delivery:
             yield from (self._edit(file, remove=[f"{source}.chart"]) for file in dict(manifests))
             yield self._edit(last[-1], set={f"{source}.{name}": value for name, value in place.items()})
         # Parameters override all values, and a later parameter overrides an earlier one.
-        count = len(items(at(spec, "helm.parameters"))) + sum(len(self.values(one)) for one in range(1, step))
+        count = len(items(at(spec, "helm.parameters"))) + sum(
+            len(self._manifest_values(one)) for one in range(1, step)
+        )
         parameters = {
             f"{source}.helm.parameters[{index}]": {"name": name, "value": text(value)}
-            for index, (name, value) in enumerate(self.values(step).items(), count)
+            for index, (name, value) in enumerate(self._manifest_values(step).items(), count)
         }
         yield self._edit(last[-1], set=parameters)
 
@@ -288,7 +302,8 @@ class Delivery:
             )
             yield self._edit(last[-1], set={"spec.chart.spec.chart": f"./{self._path(step)}"})
         yield self._edit(
-            manifests[-1][0], set={f"spec.values.{key}": one for key, one in self.values(step).items()}
+            manifests[-1][0],
+            set={f"spec.values.{key}": one for key, one in self._manifest_values(step).items()},
         )
 
     @property
@@ -307,6 +322,8 @@ class Delivery:
 
     def notes(self) -> Iterator[str]:
         """Yield what can stop this delivery."""
+        if not self.draft.value("move") or self.obstacle:
+            return
         spec = self.release.declared.spec if self.release.declared else {}
         if self.tool and self.git and not self.release.is_in_git:
             reader = "Argo CD" if self.tool == ARGO_CD else "Flux's GitRepository flux-system"
@@ -314,6 +331,13 @@ class Delivery:
                 f"From step 1, the chart comes from the branch {self.git.branch} of {self.git.url}, which {reader} "
                 f"must read. Keep {self.folder} and {self.settings} outside the folders whose manifests are applied."
             )
+        if self.release.key and self._manifest_values(3):
+            yield (
+                f"Step 3 changes both the chart and the {self.tool}. Suspend its automatic sync until it has both, "
+                "or the application loses its Service for that time."
+            )
+        if any(one.object for edits in self.step_files.values() for one in edits):
+            yield f"The steps edit the {self.tool}. If nothing applies it from Git, apply it after each push."
         if self.tool == ARGO_CD:
             yield "Step 3 needs a sync with pruning. Argo CD asks you to confirm the pruning on a way back."
         whole = [one for one in items(spec.get("valuesFrom")) if not at(one, "targetPath")]

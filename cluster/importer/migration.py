@@ -21,7 +21,7 @@ OWN_NAMES = ("postgres", "pgpool", "backup", "kube-flask")
 """Names of kube-flask's objects that the chart's service account or a Secret could have too."""
 REPMGR_DATABASE = ("global.postgresql.repmgrDatabase", "postgresql.repmgrDatabase")
 LABELS = re.compile(r"[\w./]+=[\w.-]+,[\w./]+=[\w.-]+")
-DUMP = "copy the data with a dump (docs/how-to/bitnami.md)"
+DUMP = "stop the application, and copy the data with pg_dump --exclude-schema=repmgr"
 
 
 def translate_migration(draft: Draft, databases: Mapping[str, str], way: str) -> None:
@@ -40,8 +40,7 @@ def translate_migration(draft: Draft, databases: Mapping[str, str], way: str) ->
         raise UsageError(f"PostgreSQL {release.major} is too old for --way {way}; choose --way {PAUSE}")
     if (shared := release.text(*REPMGR_DATABASE)) in databases.values():
         draft.notes.append(
-            f"The database {shared} also holds repmgr's tables and sessions, so `move` cannot switch it; {DUMP}, "
-            "and add --exclude-schema=repmgr to pg_dump."
+            f"The database {shared} also holds repmgr's tables and sessions, so `move` cannot switch it; {DUMP}."
         )
     else:
         _move(draft, databases)

@@ -13,6 +13,7 @@ import yaml
 from pydantic import TypeAdapter, ValidationError
 
 from cluster.importer.documents import read_content, read_documents
+from cluster.importer.values import merged, nested
 from cluster.importer.yaml_edit import Change, documents, edited, node_at, node_of, under
 from synth.settings.sources import UsageError
 
@@ -94,6 +95,9 @@ def _edits(step: Path) -> dict[Path, list[Edit]]:
 
 
 def _applied(content: str, edits: Sequence[Edit]) -> str:
+    if not documents(content) and not any(one.object for one in edits):
+        values = merged(*(nested(key, value) for one in edits for key, value in one.set.items()))
+        return f"{content.rstrip()}\n{yaml.safe_dump(values)}".lstrip("\n") if values else content
     for edit in edits:
         for index in _selected(content, edit):
             for key, change in _changes(edit):

@@ -93,7 +93,7 @@ def differences(old: Any, new: Any, key: str) -> Iterator[str]:
         before, after = ({text(at(one, "name")): one for one in items(each)} for each in (old, new))
         by_name = list(differences(before, after, key)) if len(before) == len(old) and all(before) else []
         yield from by_name or [key]
-    elif all(isinstance(one, Mapping | None) for one in (old, new)):
+    elif all(isinstance(one, Mapping | None) for one in (old, new)) and (old or new):
         for name in {**mapping(old), **mapping(new)}:
             if name != RESTARTED_AT or name in mapping(new):
                 inner = mapping(old).get(name), mapping(new).get(name)

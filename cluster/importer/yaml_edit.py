@@ -106,7 +106,7 @@ def _changed(node: Node | None, steps: Sequence[Step], change: Change) -> Node |
         return SequenceNode(LIST, items, flow_style=getattr(node, "flow_style", False))
     entries, entry = list(node.value) if isinstance(node, MappingNode) else [], _entry(node, step)
     index = entries.index(entry) if entry else len(entries)
-    entries[index : index + 1] = [(entry[0] if entry else ScalarNode(TEXT, step), new)] if new else []
+    entries[index : index + 1] = [(ScalarNode(TEXT, step), new)] if new else []
     return MappingNode(MAP, entries, flow_style=getattr(node, "flow_style", False))
 
 

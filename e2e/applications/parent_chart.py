@@ -1,4 +1,4 @@
-"""Gitea with the imitation of postgresql-ha in a Git repository, which follows docs/how-to/bitnami.md."""
+"""Gitea with the imitation of postgresql-ha in a Git repository, which follows the steps of `import`."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from cluster.shell import Shell
 from e2e.applications.attempts import Writer
 from e2e.applications.images import image
 from e2e.clients.page import sections
+from e2e.support import argo_cd, helm
 from e2e.support.argo_cd import Application
 from e2e.support.documented import ROOT, CommandRunner
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
 
-__all__ = ["NAMESPACE", "PAGE", "ParentChart", "merged"]
+__all__ = ["NAMESPACE", "ParentChart", "merged"]
 
-PAGE = sections(ROOT / "docs" / "how-to" / "bitnami.md")
 CHART = Path(__file__).parent / "gitea-chart"
 RELEASE, NAMESPACE = "git", "git"
 SYNCED_S = 2 * DEADLINES.healthy
@@ -63,14 +63,16 @@ class ParentChart:
         self._commit("Run Gitea")
         helm = {"releaseName": RELEASE, "valuesObject": self._load_images()}
         page = (ROOT / "docs" / "how-to" / "delivery.md").read_text()
-        [manifest] = [one for one in page.split("```yaml\n") if one.startswith("apiVersion: argoproj.io")]
+        [example] = [one for one in page.split("```yaml\n") if one.startswith("apiVersion: argoproj.io")]
         spec = {
             "source": {"path": ".", "helm": helm},
             "destination": {"namespace": NAMESPACE},
             "syncPolicy": {"automated": {"selfHeal": True}},
         }
         self.other("create", "namespace", NAMESPACE)
-        self.application.create(merged(yaml.safe_load(manifest.partition("```")[0]), {"spec": spec}))
+        manifest = merged(yaml.safe_load(example.partition("```")[0]), {"spec": spec})
+        self.write("application.yaml", manifest)
+        self.application.create(manifest)
         self._wait_synced()
         self.gitea.wait_steady(DEADLINES.healthy)
 
@@ -85,26 +87,30 @@ class ParentChart:
         old = {"postgresql": _image_values(postgres), "pgpool": _image_values(pgpool)}
         return {"image": gitea, "nodeName": node, "postgresql-ha": old}
 
-    def follow(self, heading: str) -> str:
-        """Do what a section of the manual says, and return the output. Its changes are committed before `kubectl`."""
-        output = ""
-        for block in PAGE[heading]:
-            if block.language == "yaml":
-                self.write(block.file, merged(self.read(block.file), yaml.safe_load(block.text)))
-                continue
-            if block.text.startswith("kubectl"):
-                self.deliver(heading)
-            output += "".join(self._runner().run([f"set -e\n{block.text}"]).values())
-        return output
+    def import_release(self) -> None:
+        """Have `import` write the steps."""
+        self._runner().run(
+            [f"kube-flask import values.yaml application.yaml --context {self.other.settings.context}"]
+        )
+
+    def follow(self, heading: str) -> None:
+        """Type the commands of a step, and wait until Argo CD has synced its commit."""
+        blocks = sections(self.application.folder / "migration" / "steps.md")[heading]
+        self._runner().run([block.text for block in blocks])
+        self._wait_synced()
 
     def _runner(self) -> CommandRunner:
         settings, program = self.other.settings, f"{sys.executable} -m kube_flask"
         tags = [f"--set images.tag.{name}={tag}" for name, tag in builder.loaded_tags(settings).items()]
         small = f"--preset single-node --set postgres.version={settings.major} {' '.join(tags)}"
+        target = f"--context={settings.context} -n {argo_cd.NAMESPACE} applications.argoproj.io/{self.application.name}"
         replaced = {
-            "kubectl ": f"kubectl --context={settings.context} ",
             "kube-flask import": f"{program} import",
             "kube-flask synth": f"{program} synth {small}",
+            "helm template": f"{helm.program(settings)} template",
+            "git commit": f"{' '.join(argo_cd.GIT)} commit",
+            # Argo CD reads this very folder, so a push is only the Git server's webhook.
+            "git push": f"kubectl annotate --overwrite {target} argocd.argoproj.io/refresh=normal",
         }
         environment = {"KUBECONFIG": str(settings.kubeconfig), "PYTHONPATH": str(ROOT)}
         return CommandRunner(environment, replaced, self.application.folder)
@@ -116,12 +122,6 @@ class ParentChart:
     def write(self, file: str, content: object) -> None:
         """Replace a YAML file of the repository."""
         (self.application.folder / file).write_text(yaml.safe_dump(content))
-
-    def deliver(self, subject: str) -> None:
-        """Commit the changes, and wait until Argo CD has synced them and all pods are ready."""
-        self._commit(subject)
-        self.application.refresh()
-        self._wait_synced()
 
     def _commit(self, subject: str) -> None:
         self.application.git("add", "--all")

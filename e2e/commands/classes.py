@@ -106,13 +106,9 @@ ELSEWHERE = (
         },
     ),
     Elsewhere(
-        "e2e/test_replace_chart.py",
+        "cluster/importer/tests/test_steps.py",
         "docs/how-to/bitnami.md",
-        {
-            "1. Add kube-flask": "chart.follow(ADD)",
-            "2. Switch": "chart.follow(SWITCH)",
-            "3. Remove the old chart": "chart.follow(REMOVE)",
-        },
+        {"Import the release": 'PAGE["Import the release"]', "1. Add kube-flask": "PAGE[ADD]"},
     ),
     Elsewhere(
         "e2e/test_from_bitnami.py",
@@ -183,21 +179,21 @@ LEFT_OUT = {
     "It needs minikube.": ("minikube ip",),
     "It needs OpenShift's security context constraints.": ("kubectl -n pg create rolebinding nonroot …",),
     "It needs Argo CD's API server, and the tests run only its controller.": ("argocd app terminate-op …",),
-    "It needs Bitnami's chart from its registry, in a release of Helm.": ("helm upgrade git . …",),
 }
 """The commands that no test types as printed, by reason. Here, … may match several commands."""
 
 NAMES = {
     "ha backups --forget",
     "ha restore",
+    "helm list",
     "helm rollback",
-    "helm template",
     "helm test",
     "helm upgrade",
     "kube-flask chaos",
     "kube-flask chaos …",
     "kube-flask deploy",
     "kube-flask grow",
+    "kube-flask import",
     "kube-flask restore",
     "kube-flask rotate --role",
     "kubectl apply",
@@ -208,6 +204,7 @@ NAMES = {
     "kubectl drain",
     "kubectl exec",
     "kubectl scale",
+    "pg_dump --exclude-schema=repmgr",
     "pg_upgrade --check",
     "pg_upgrade --link",
     "pg_upgrade --swap",

@@ -64,8 +64,8 @@ SETTINGS = {
         "roles.app.secret_name": None,
     },
     "postgresqlImage: {tag: 14.1.0}": {"roles.app.secret_keys": {"postgresql-password": "password"}},
-    "postgresqlImage: {debug: true}": {"move": None},
-    "postgresql: {image: {tag: 11.9.0}}": {"move": None, "pgpool.extra_service": None},
+    "postgresqlImage: {debug: true}": {"move.pause": True},
+    "{postgresql: {image: {tag: 11.9.0}}, persistence: {size: 1Ti}}": {"move.pause": True},
     "postgresql: {image: {tag: 18.0.0}}": {"postgres.version": 18},
     "fullnameOverride: postgres": {"name": "new", "pgpool.extra_service": "postgres-pgpool"},
     "{namespaceOverride: db, clusterDomain: a.b, postgresql: {containerPort: 5544}}": {

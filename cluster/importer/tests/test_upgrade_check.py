@@ -1,0 +1,27 @@
+"""The check names each difference between two pod templates by its key, and never prints a value."""
+
+import pytest
+import yaml
+
+from cluster.importer.upgrade_check import differences
+
+RESTARTED = "{annotations: {kubectl.kubernetes.io/restartedAt: now}}"
+A, B = "{name: A, value: hunter2}", "{name: B, value: b}"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "keys"),
+    [
+        (f"env: [{A}]", f"env: [{A}]", []),
+        (f"env: [{A}, {B}]", f"env: [{B}]", ["t.env.A"]),
+        (f"env: [{A}]", "env: [{name: A, value: other}]", ["t.env.A.value"]),
+        (f"env: [{A}, {B}]", f"env: [{B}, {A}]", ["t.env"]),
+        ("command: [a]", "command: [b]", ["t.command"]),
+        ("labels: {a: b}", "{}", ["t.labels.a"]),
+        ("volume: {emptyDir: {}}", "volume: {}", ["t.volume.emptyDir"]),
+        (RESTARTED, "{}", []),
+        ("{}", RESTARTED, ["t.annotations.kubectl.kubernetes.io/restartedAt"]),
+    ],
+)
+def test_differences(old, new, keys):
+    assert list(differences(yaml.safe_load(old), yaml.safe_load(new), "t")) == keys
