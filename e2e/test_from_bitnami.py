@@ -1,4 +1,4 @@
-"""Migrates a database from Bitnami's chart and back, with the unmodified commands of docs/how-to/dump.md."""
+"""Copies a database with pg_dump, with the unmodified commands of docs/how-to/dump.md."""
 
 import json
 import time
@@ -8,7 +8,6 @@ from pathlib import Path
 
 import psycopg2.errors
 import pytest
-import yaml
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
@@ -23,8 +22,13 @@ from e2e.support.waiting import eventually
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 
 PAGE = sections(ROOT / "docs" / "how-to" / "dump.md")
-DECLARE, PASSWORDS, BETWEEN, REHEARSE, MOVE, CHECK, START = (h for h in PAGE if h[0].isdigit())
-BACK = "Roll back"
+PAGE |= sections(ROOT / "docs" / "how-to" / "move.md")
+PASSWORDS, POD = "3. Copy the passwords", "Start a migration pod"
+COPY, START = "Stop the application and copy", "Start the application"
+DECLARED = {
+    "databases": {"shop": {"extensions": ["pg_trgm"]}},
+    "roles": {"shop": {"namespaces": ["web"]}, "report": {"databases": ["shop"]}},
+}
 LAYOUT = Path(__file__).parent / "clients" / "bitnami.yaml"
 WEB = "web"
 OLD = "old-postgresql-ha-postgresql-0"
@@ -101,16 +105,15 @@ def chart(target: KindTarget, kubectl: Kubectl, tmp_path: Path) -> Iterator[Char
 
 @pytest.fixture
 def destination(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
-    """Declare the destination database as the manual describes."""
-    [wanted] = PAGE[DECLARE]
+    """Declare the destination database and its roles."""
     try:
-        with declared(target, kubectl, settings, yaml.safe_load(wanted.text), APPLY_STEPS) as found:
+        with declared(target, kubectl, settings, DECLARED, APPLY_STEPS) as found:
             yield found
     finally:
         kubectl("delete", "pod/move", "secret/old", "--ignore-not-found", "--grace-period=1")
 
 
-def test_a_database_migrates_from_bitnami_and_back(
+def test_a_database_is_copied_with_pg_dump(
     chart: Chart, destination: Declared, kubectl: Kubectl, measured: Measured
 ) -> None:
     def run_section(heading: str, *places: int) -> str:
@@ -127,31 +130,29 @@ def test_a_database_migrates_from_bitnami_and_back(
     )
     for role in ("shop", "report"):
         eventually(lambda role=role: destination.logs_in(role, "shop"), bool, within=PROPAGATED_S)
-    assert "pg_trgm" in run_section(BETWEEN)
-    run_section(REHEARSE)
-    chart.psql("INSERT INTO customers (name) VALUES ('new after the rehearsal')")
+    run_section(POD)
+    copy, give_up = 0, 1
     began = time.monotonic()
-    run_section(MOVE)
-    assert "the same" in run_section(CHECK)
+    run_section(COPY, copy)
     measured("pause_s", round(time.monotonic() - began, 1))
 
     [(content,)] = destination.query("shop", CONTENT)
     moved = json.loads(content)
     assert (moved["orders"], moved["report"], moved["report_more"]) == (ROWS, True, False)
-    assert moved == json.loads(chart.psql(CONTENT))
-    assert {**moved, "customers": ""} == {**before, "customers": ""}
+    assert moved == before
     assert destination.query("shop", "SELECT nextval('invoice')") == [(before["invoice"] + 1,)]
     assert destination.query("report", "SELECT count(*) FROM orders", "shop") == [(ROWS,)]
     with pytest.raises(psycopg2.errors.InsufficientPrivilege):
         destination.query("report", "SELECT count(*) FROM customers", "shop")
     with pytest.raises(Exception, match="read-only transaction"):
         chart.psql("DELETE FROM notes")
+    run_section(COPY, give_up)
+    chart.psql("DELETE FROM notes")
 
-    start, tidy_up = 0, 1
     application = "deployment/shop", f"--namespace={WEB}"
     kubectl("create", "configmap", "shop", f"--namespace={WEB}", "--from-literal=THEME=dark")
     kubectl("patch", *application, f"--patch={json.dumps(OWN_VARIABLES)}")
-    run_section(START, start)
+    run_section(START)
     count_orders = (
         "exec",
         "deployment/shop",
@@ -166,12 +167,3 @@ def test_a_database_migrates_from_bitnami_and_back(
     )
 
     assert kubectl("exec", *application, "--", "printenv", "THEME", "CURRENCY").split() == ["dark", "EUR"]
-
-    unwritten, written = 0, 1
-    run_section(BACK, unwritten)
-    chart.psql("DELETE FROM notes")
-    destination.query("shop", "INSERT INTO customers (name) VALUES ('written here') RETURNING id")
-    run_section(BACK, written)
-    [(content,)] = destination.query("shop", CONTENT)
-    assert json.loads(chart.psql(CONTENT)) == json.loads(content)
-    run_section(START, tidy_up)

@@ -114,13 +114,9 @@ ELSEWHERE = (
         "e2e/test_from_bitnami.py",
         "docs/how-to/dump.md",
         {
-            "2. Copy the passwords": "run_section(PASSWORDS)",
-            "3. Start a migration pod": "run_section(BETWEEN)",
-            "4. Rehearse": "run_section(REHEARSE)",
-            "5. Stop writes and copy": "run_section(MOVE)",
-            "6. Compare row counts, se…": "run_section(CHECK)",
-            "7. Start the application": "run_section(START, tidy_up)",
-            "Roll back": "run_section(BACK, written)",
+            "Start a migration pod": "run_section(POD)",
+            "Stop the application and copy": "run_section(COPY, give_up)",
+            "Start the application": "run_section(START)",
         },
     ),
     Elsewhere(
