@@ -1,4 +1,4 @@
-"""Keep a running PostgreSQL's ALTER SYSTEM settings and locales up to date."""
+"""Keep a running PostgreSQL's ALTER SYSTEM settings, locales and repmgr extension up to date."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ import logging
 from ha.postgres.config.alter_system import AlterSystem, read_table
 from ha.postgres.monitoring.health import Sampler
 from ha.postgres.server import Server
+from ha.postgres.sessions.platform_sessions import HOME
 from ha.quorum.vote_record import Voter
 
-__all__ = ["Upkeep", "widen_locales"]
+__all__ = ["Upkeep", "follow_image", "widen_locales"]
 
 log = logging.getLogger("ha.maintenance")
 STANDBY_S = 5.0
@@ -40,6 +41,15 @@ WHERE datname = ANY (%s)
 template0 gets no collation version, as after initdb. With a version, it could not be the template for a database with
 another locale.
 """
+OUTDATED_TEMPLATE = """
+SELECT 1 FROM pg_database WHERE datname = 'template1' AND datallowconn
+ AND datcollversion <> pg_database_collation_actual_version(oid)
+"""
+OUTDATED_REPMGR = """
+SELECT installed_version, default_version FROM pg_available_extensions
+JOIN pg_extension_update_paths('repmgr') ON (source, target) = (installed_version, default_version)
+WHERE name = 'repmgr' AND path IS NOT NULL
+"""
 
 
 class Upkeep:
@@ -59,6 +69,8 @@ class Upkeep:
         """
         with self._voter.locked():
             role = self._sampler.status.role
+            # An older backup may be restored before this instance is primary again.
+            self._prepared = self._prepared and role == "primary"
             if role not in ("primary", "standby"):
                 return None
             self._altered.came_up()
@@ -74,10 +86,24 @@ class Upkeep:
         return STANDBY_S
 
     def _prepare(self) -> None:
-        """Set up the locales once per agent process. This changes nothing if they are already set up."""
+        """Adapt the data to the image when this instance has become primary. Usually this changes nothing."""
         if not self._prepared:
             widen_locales(self._server)
+            follow_image(self._server)
             self._prepared = True
+
+
+def follow_image(server: Server) -> None:
+    """On a primary, update what the platform has created with an older libc or repmgr. Raises psycopg2.Error.
+
+    Otherwise CREATE DATABASE fails, repmgrd does not start, and a new primary cannot register.
+    """
+    if server.query(OUTDATED_TEMPLATE) and server.query(PRISTINE, dbname="template1") == [(True,)]:
+        server.query("ALTER DATABASE template1 REFRESH COLLATION VERSION")
+        log.info("template1 has no index to rebuild, and now has the collation version of this image")
+    for installed, available in server.query(OUTDATED_REPMGR, dbname=HOME):
+        server.query("ALTER EXTENSION repmgr UPDATE", dbname=HOME)
+        log.info("updated the extension repmgr from %s to %s", installed, available)
 
 
 def widen_locales(server: Server) -> None:
