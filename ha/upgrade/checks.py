@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -39,6 +40,12 @@ UNSUPPORTED = {
     "SELECT gid FROM pg_prepared_xacts": "prepared transactions are open ({}): commit them or roll them back",
 }
 """Maps a query for names to the error message if it finds any."""
+TABLES = "SELECT count(*) FROM pg_class WHERE relkind IN ('r', 'p') AND oid >= 16384"
+LOCKS = """
+SELECT current_setting('max_locks_per_transaction')::int,
+       current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int
+"""
+"""The lock table has space for at least the product of these two. Its further space is left to the clients."""
 
 
 class UpgradeRefused(RuntimeError):
@@ -101,7 +108,20 @@ def backup_problems(backups: Mapping[str, Any] | None) -> list[str]:
 def database_problems(server: Server) -> list[str]:
     """Return a message for each kind of object that the upgrade does not support. Raises psycopg2.Error."""
     found = {message: [name for (name,) in server.query(query)] for query, message in UNSUPPORTED.items()}
-    return [message.format(named(names)) for message, names in found.items() if names]
+    unsupported = [message.format(named(names)) for message, names in found.items() if names]
+    return unsupported + _lock_problems(server)
+
+
+def _lock_problems(server: Server) -> list[str]:
+    """Return why the schema cannot be dumped. pg_dump locks all tables, and a full lock table fails clients too."""
+    [(each, sessions)] = server.query(LOCKS)
+    database, tables = max(in_each_database(server, TABLES), key=lambda row: row[1])
+    if tables <= each * sessions:
+        return []
+    return [
+        f"the database {database} has {tables} tables, and PostgreSQL has locks for {each * sessions}: "
+        f"raise max_locks_per_transaction to {math.ceil(tables / sessions)} or more"
+    ]
 
 
 def databases(server: Server) -> list[str]:

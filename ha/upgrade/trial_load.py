@@ -64,6 +64,9 @@ def trial_load(
                 f"--lock-wait-timeout={LOCK_WAIT_MS}",
             )
             call("pg_dumpall", settings.run, *dump)
+        except CommandFailed as error:
+            raise UpgradeRefused(f"the primary's schema cannot be dumped: {_cause(error.output)}") from error
+        try:
             script.write_bytes(script.read_bytes().replace(EXISTING_ROLE, b"\n", 1))
             call("psql", scratch.folder, *PSQL)
             loaded, sample = time.monotonic(), min(large_objects, SAMPLE)
