@@ -27,11 +27,11 @@ from cluster.steps import duration
 from cluster.waiting import attempts
 
 __all__ = [
-    "LIFETIME_S",
     "START_S",
     "TEMPLATE",
     "PartialRestore",
     "job_labels",
+    "lifetime_s",
     "next_steps",
     "scratch_job",
     "why_pending",
@@ -42,7 +42,7 @@ PYTHON = "/opt/kube-flask/bin/python3"
 TEMPLATE = "restore-test"
 """The CronJob whose pod template the scratch pod uses. The network policies admit pods with its labels."""
 LIFETIME_S = 24 * 3600
-"""The limit for the whole restore. Kubernetes deletes the scratch pod after it, even if this process was killed."""
+"""The limit for the whole restore, unless the CronJob has another."""
 START_S, SHORT_S, POLL_S, REPORT_S = 600.0, 120.0, 2.0, 15.0
 MB = 1 << 20
 INTERRUPTED = 130
@@ -54,12 +54,17 @@ def job_labels(template: Mapping[str, Any]) -> dict[str, str]:
     return {name: value for name, value in labels.items() if name != "app.kubernetes.io/instance"}
 
 
+def lifetime_s(cron_job: Mapping[str, Any]) -> int:
+    """Return the limit for a restore, which grows with the volumes. Kubernetes deletes the scratch pod after it."""
+    return int(cron_job["spec"]["jobTemplate"]["spec"].get("activeDeadlineSeconds", LIFETIME_S))
+
+
 def scratch_job(cron_job: Mapping[str, Any], name: str) -> dict[str, Any]:
     """Return a Job with the restore test's pod, which only waits for `kubectl exec`."""
     template = copy.deepcopy(cron_job["spec"]["jobTemplate"]["spec"]["template"])
-    template["spec"]["containers"][0]["command"] = ["sleep", str(LIFETIME_S)]
+    template["spec"]["containers"][0]["command"] = ["sleep", str(lifetime_s(cron_job))]
     template["spec"]["terminationGracePeriodSeconds"] = 1
-    limits = {"backoffLimit": 0, "activeDeadlineSeconds": LIFETIME_S, "ttlSecondsAfterFinished": 0}
+    limits = {"backoffLimit": 0, "activeDeadlineSeconds": lifetime_s(cron_job), "ttlSecondsAfterFinished": 0}
     return {
         "apiVersion": "batch/v1",
         "kind": "Job",
@@ -134,7 +139,7 @@ class PartialRestore:
         self._pods = Pods(installation, self._shell)
         self._programs: list[PodProgram] = []
         self._has_job = self._is_loading = self._may_have_copy = False
-        self._began = time.monotonic()
+        self._began, self._lifetime_s = time.monotonic(), LIFETIME_S
         self._progress: Callable[[], str] = str
 
     def run(self) -> int:
@@ -195,7 +200,7 @@ class PartialRestore:
         return result
 
     def _start(
-        self, pod: str, step: str, container: str = "postgres", timeout_s: float = LIFETIME_S
+        self, pod: str, step: str, container: str = "postgres", timeout_s: float | None = None
     ) -> PodProgram:
         # A low priority, so that the step does not take CPU from the agent in the same container.
         program = "nice", "-n10", PYTHON, "-m", HELPER, step, json.dumps(self._request)
@@ -204,7 +209,7 @@ class PartialRestore:
         command = kubectl.command("exec", *stdin, pod, f"--container={container}", "--", *program)
         # An interrupt between the fork and the append would leave a process that the cleanup does not know.
         with signals_deferred():
-            started = PodProgram(command, self._shell, timeout_s)
+            started = PodProgram(command, self._shell, timeout_s or self._lifetime_s)
             self._programs.append(started)
         self._progress = lambda: started.last_line
         return started
@@ -226,7 +231,7 @@ class PartialRestore:
             raise StepFailed(
                 f"the CronJob {name}, whose pod template is needed, is missing", "apply dist/ again"
             )
-        self._has_job = True
+        self._has_job, self._lifetime_s = True, lifetime_s(cron_job)
         self._pods.kubectl("create", "--filename=-", payload=scratch_job(cron_job, self._job))
         why = "the Job has created no pod"
         self._progress = lambda: why

@@ -15,8 +15,9 @@ from typing import Any, Literal
 
 from rich.console import Console
 
+from cluster.oncall.plain_text import printable
 from cluster.operations.installation import Installation
-from cluster.operations.partial_restore import LIFETIME_S, START_S, TEMPLATE, job_labels, why_pending
+from cluster.operations.partial_restore import START_S, TEMPLATE, job_labels, lifetime_s, why_pending
 from cluster.operations.pods import Pods
 from cluster.shell import Shell, StepFailed
 from cluster.signals import interrupted_by_signals, signals_ignored
@@ -103,18 +104,18 @@ class RestoreTest:
         try:
             with interrupted_by_signals():
                 self._pods.kubectl("create", "--filename=-", payload=job_from(cron_job, self._job))
-                self._report(*self._wait())
+                self._report(*self._wait(lifetime_s(cron_job)))
         finally:
             with signals_ignored():
                 is_deleted = self._delete_job()
         return 0 if is_deleted else 1
 
-    def _wait(self) -> tuple[Progress, list[str]]:
+    def _wait(self, deadline_s: int) -> tuple[Progress, list[str]]:
         """Wait until the test has ended, and return its state and the end of its log."""
         events = f"{self._installation.kubectl_command} get events"
         answered_at = time.monotonic()
         # The Job's own deadline ends the test first.
-        for _ in attempts(LIFETIME_S + START_S, POLL_S):
+        for _ in attempts(deadline_s + START_S, POLL_S):
             try:
                 progress, log = self._observe()
             except StepFailed as failure:
@@ -131,7 +132,7 @@ class RestoreTest:
                 raise StepFailed(f"the pod did not start in {START_S / 60:.0f} min: {progress.why}", events)
             else:
                 self._show(f"waiting for the pod: {progress.why}")
-        raise StepFailed(f"the restore test did not end within {LIFETIME_S // 3600} h", events)
+        raise StepFailed(f"the restore test did not end within {deadline_s // 3600} h", events)
 
     def _observe(self) -> tuple[Progress, list[str]]:
         job, pods = self._pods.get("job", self._job), self._list_pods()
@@ -165,7 +166,7 @@ class RestoreTest:
             for line in log:
                 self._say(f"    {line}")
             advice = "docs/how-to/backups.md#backup-problems; then run this command again"
-            raise StepFailed(f"the restore test failed: {_printable(progress.why)}", advice)
+            raise StepFailed(f"the restore test failed: {printable(progress.why)}", advice)
         if any(SKIPPED in line for line in log):
             raise StepFailed(f"nothing was tested, because {SKIPPED}", "run this command for the active site")
         self._show(log[-1] if log else "")
@@ -189,10 +190,6 @@ class RestoreTest:
             self._say(f"    {duration(now - self._began)}: {text}")
 
     def _say(self, text: str) -> None:
-        self._shell.note(line := _printable(text))
+        # The log can contain the names of users' objects.
+        self._shell.note(line := printable(text))
         self._console.print(line, markup=False, emoji=False, soft_wrap=True)
-
-
-def _printable(text: str) -> str:
-    """Escape control characters, because the log can contain the names of users' objects."""
-    return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from cdk8s import ApiObject, JsonPatch
 from cdk8s_plus_33 import k8s
 from constructs import Construct
@@ -15,6 +17,7 @@ from synth.constructs.stateful_set import volume_claim_spec
 from synth.constructs.tls_volume import tls_mounts, tls_volumes
 from synth.constructs.volumes import config_volume, empty_dir, mount, secret_volume, tmp_volume
 from synth.settings import Settings
+from synth.settings.quantity import memory_bytes
 
 __all__ = ["add_restore_test"]
 
@@ -23,7 +26,8 @@ SECRET_KEYS = ("read-token", "peer-token")
 HOUR = 3
 """The test runs at night in UTC. MINUTE avoids the full hour, when many other CronJobs start."""
 MINUTE = 17
-DEADLINE_S = 24 * 3600
+DAY_S, BYTES_PER_DAY = 24 * 3600, 500 << 30
+"""The test gets a day for each 500Gi of a volume. That is twice what a disk of 125 MB/s should need."""
 KEPT_S = 3600
 """How long a finished Job keeps its log and its volume. The usual alert KubeJobFailed needs 15 minutes to fire."""
 DATA = "/var/lib/postgresql"
@@ -74,7 +78,7 @@ def add_restore_test(chart: Construct, settings: Settings) -> None:
     template = k8s.PodTemplateSpec(metadata=pod_metadata(settings, NAME, settings.postgres.pods), spec=pod)
     job = k8s.JobSpec(
         backoff_limit=1,
-        active_deadline_seconds=DEADLINE_S,
+        active_deadline_seconds=DAY_S * math.ceil(memory_bytes(settings.storage.size) / BYTES_PER_DAY),
         ttl_seconds_after_finished=KEPT_S,
         template=template,
     )

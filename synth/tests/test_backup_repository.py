@@ -93,6 +93,13 @@ def test_the_restore_test_runs_weekly_on_its_own_volume(volume: Docs) -> None:
     assert scratch["volumeClaimTemplate"]["spec"]["resources"] == servers["resources"]
 
 
+def test_the_restore_test_of_a_large_volume_has_more_time(volume: Docs) -> None:
+    jobs = (
+        one(docs, "CronJob", "restore-test") for docs in (volume, synthesized(*S3, "storage.size=2Ti").docs)
+    )
+    assert [job["spec"]["jobTemplate"]["spec"]["activeDeadlineSeconds"] // 86400 for job in jobs] == [1, 5]
+
+
 def test_pooler_pods_do_not_mount_the_backup_secrets(volume: Docs) -> None:
     pod = one(volume, "Deployment", "pgpool")["spec"]["template"]["spec"]
     assert not [each for each in pod["volumes"] if each["name"] == "backup"]

@@ -11,6 +11,7 @@ from rich.console import Console
 import cluster.__main__
 from cluster.operations import restore_test
 from cluster.operations.installation import Installation
+from cluster.operations.partial_restore import scratch_job
 from cluster.operations.restore_test import Progress, RestoreTest, progress_of
 from cluster.shell import StepFailed
 
@@ -113,6 +114,14 @@ def test_each_run_has_its_own_job_shows_its_progress_and_deletes_the_job(fake):
         "test passed in",
     ):
         assert words in fake.output.getvalue()
+
+
+def test_the_commands_follow_the_deadline_of_the_cron_job(fake, monkeypatch):
+    cron_job = {"spec": {"jobTemplate": {"spec": {"activeDeadlineSeconds": 5 * 86400, "template": TEMPLATE}}}}
+    (fake.folder / "cronjob").write_text(json.dumps(cron_job))
+    monkeypatch.setattr(restore_test, "attempts", lambda within_s, _: range(int(within_s // 86400)))
+    assert fake.run([RUNNING], [RUNNING], [RUNNING], [PASSED]) == 0
+    assert scratch_job(cron_job, "a")["spec"]["activeDeadlineSeconds"] == 5 * 86400
 
 
 def test_a_failure_shows_the_log_as_plain_text(fake):
