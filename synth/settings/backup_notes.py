@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterator
 
@@ -50,7 +51,8 @@ def _volume(settings: Settings) -> Iterator[str]:
     if memory_bytes(backup.size) < memory_bytes(data) and (backup.size, data) != TRIAL_SIZES:
         yield (
             f"backup.size is {backup.size} for a database volume of {data} (storage.size); it must hold "
-            f"{backup.keep_d} days of compressed backups and WAL, so raise it, or use a bucket"
+            f"{math.ceil(backup.keep_d / backup.full_every_d) + 2} compressed full backups and "
+            f"{backup.keep_d + backup.full_every_d} days of WAL, so raise it, or use a bucket"
         )
     if settings.restore.is_requested:
         yield (
