@@ -62,7 +62,14 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
         case "move":
             from ha.commands.move import move
 
-            return move(settings, args.action, wait=args.wait, disconnect=args.disconnect, as_json=args.json)
+            return move(
+                settings,
+                args.action,
+                wait=args.wait,
+                disconnect=args.disconnect,
+                without_copy=args.without_copy,
+                as_json=args.json,
+            )
         case "site":
             from ha.commands.site import site
 

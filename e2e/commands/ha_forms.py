@@ -37,6 +37,8 @@ IN_A_POSTGRESQL_POD = {
     "ha move --wait": NO_MOVE,
     "ha move switch": NO_MOVE,
     "ha move switch --disconnect": NO_MOVE,
+    "ha move reopen": NO_MOVE,
+    "ha move reopen --without-copy": NO_MOVE,
     "ha move stop": NO_MOVE,
     "ha move start": NO_MOVE,
     "ha move compare": NO_MOVE,

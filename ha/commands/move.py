@@ -26,14 +26,23 @@ BLOCKED_S = 90.0
 Status = Mapping[str, Any]
 
 
-def move(settings: Settings, action: str | None, *, wait: bool, disconnect: bool, as_json: bool) -> int:
+def move(
+    settings: Settings,
+    action: str | None,
+    *,
+    wait: bool,
+    disconnect: bool,
+    as_json: bool,
+    without_copy: bool = False,
+) -> int:
     """Run the command, and return its exit code. Raises SettingsError if a token is missing."""
     if settings.move is None:
         return _fail("this pod's settings have no `move`; see docs/how-to/move.md, or wait for the rollout")
     settings.secrets.require("read_token", *(["peer_token"] if action else []))
     with interruptible():
         try:
-            return _run(settings, action, wait=wait, disconnect=disconnect, as_json=as_json)
+            options = {"disconnect": disconnect, "without_copy": without_copy}
+            return _run(settings, action, options, wait=wait, as_json=as_json)
         except KeyboardInterrupt:
             what = (
                 f"the move goes on, with `{action}` if the primary has received it"
@@ -44,9 +53,11 @@ def move(settings: Settings, action: str | None, *, wait: bool, disconnect: bool
             return INTERRUPTED
 
 
-def _run(settings: Settings, action: str | None, *, wait: bool, disconnect: bool, as_json: bool) -> int:
+def _run(
+    settings: Settings, action: str | None, options: Mapping[str, bool], *, wait: bool, as_json: bool
+) -> int:
     if action:
-        answer = _request(settings, "POST", COMMAND_S, {"action": action, "disconnect": disconnect})
+        answer = _request(settings, "POST", COMMAND_S, {"action": action, **options})
         if isinstance(answer, str) or not answer.ok:
             return _fail(answer if isinstance(answer, str) else answer.text.strip())
         print(
@@ -54,16 +65,18 @@ def _run(settings: Settings, action: str | None, *, wait: bool, disconnect: bool
             file=sys.stderr if as_json else sys.stdout,
             flush=True,
         )
-    waits = wait or action in ("switch", "stop", "compare")
+    waits = wait or action in ("switch", "reopen", "stop", "compare")
     status = _wait(settings) if waits else _status(settings)
     if isinstance(status, str):
         return _fail(status)
     print(json.dumps(status, indent=2) if as_json else "\n".join(map(_printable, report(status))))
+    if action in ("stop", "reopen"):
+        return 0 if status["finished"] and status["phase"] in ("stopped", "reopened") else 1
     # A primary of an earlier release does not tell a difference from a comparison that did not finish.
     has_differed = status.get("differed", status["result"] and not status.get("equal"))
     has_failed = not _is_settled(status) or status["differences"] or has_differed
     # The databases here are then empty or outdated, so a script must not go on to remove the source.
-    is_given_up = status.get("source_reopened") or (status["phase"] == "stopped" and action != "stop")
+    is_given_up = status.get("source_reopened") or status["phase"] in ("stopped", "reopened")
     is_given_up = is_given_up or (action == "switch" and status["phase"] != "switched")
     return 1 if waits and (has_failed or is_given_up or status.get("failed_pause")) else 0
 
@@ -87,6 +100,8 @@ def report(status: Status) -> Iterator[str]:
     if status["restarted_because"] and status["phase"] in ("checking", "copying"):
         again = f"; the next copy starts in {status['retry_in_s']} s" if status["retry_in_s"] else ""
         yield f"restarted {status['restarted_because']}{again}"
+    if status.get("failed_reopen"):
+        yield f"failed    the source was not reopened, and the applications stay here: {status['failed_reopen']}"
     yield from (f"note      {note}" for note in status["notes"])
     yield from (
         f"to do     {one} bypasses the pooler pods, and must be gone for the switch"
@@ -109,7 +124,11 @@ def _pause_lines(status: Status) -> Iterator[str]:
 
 def _next(status: Status) -> str:
     if status.get("source_reopened"):
-        return "to move again, empty the databases here and run `ha move start`"
+        return (
+            "ha move reopen --without-copy; to move again, empty the databases here and run `ha move start`"
+        )
+    if status.get("failed_reopen"):
+        return "ha move reopen, after fixing the above"
     if status["finished"] and status["phase"] == "switched":
         return "remove `move` from the settings, and apply them"
     if status["finished"]:

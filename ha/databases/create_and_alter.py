@@ -379,7 +379,7 @@ def _moving(session: Session, declared: Declared) -> set[str]:
             cursor.execute(MOVE)
             if row := cursor.fetchone():
                 phase, begun = row[0], set(row[1])
-    if phase in ("copying", "following", "switching"):
+    if phase in ("copying", "following", "switching", "reopening", "reopened"):
         return listed & begun
     if phase == "switched":
         return set() if listed & begun else listed

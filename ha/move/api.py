@@ -18,7 +18,7 @@ from ha.quorum.record import Record
 
 __all__ = ["start"]
 
-ACTIONS = ("switch", "stop", "start", "compare")
+ACTIONS = ("switch", "reopen", "stop", "start", "compare")
 
 
 class SourcePassword:
@@ -72,8 +72,12 @@ def start(instance: Instance) -> list[Route]:
             return Answer(400, f"action must be one of {', '.join(ACTIONS)}")
         if not instance.installation.may_run_jobs:
             return Answer(409, "this installation is a copy, which runs no migration; see `ha status`")
+        options = {
+            "disconnect": body.get("disconnect") is True,
+            "copies": body.get("without_copy") is not True,
+        }
         try:
-            return Answer(200, mover.command(body["action"], disconnect=body.get("disconnect") is True))
+            return Answer(200, mover.command(body["action"], **options))
         except ERRORS as error:
             return Answer(409, brief(error))
 

@@ -80,12 +80,15 @@ class ServerFacts:
     target_free: int = 1 << 40
     target_workers: int = 4
     synchronous_standby_names: str = ""
-    is_bitnami: bool = False
+    has_unknown_probes: bool = False
+    """Whether the source is Bitnami's, and move.probe_role is not set."""
     other_databases: Sequence[str] = ()
     renamed_with_tls: Sequence[str] = ()
     """The databases that have another name on the source, if it offers TLS."""
     pauses: bool = False
     """Whether the move copies during one pause, and so needs no replication."""
+    cannot_rename: bool = False
+    """Whether the role in move.probe_role needs a stand-in, which only a superuser can create."""
 
 
 def is_same_locale(one: str, other: str) -> bool:
@@ -134,10 +137,9 @@ def _server_notes(facts: ServerFacts) -> list[Finding]:
         f"database {name}: until the switch, its new name works at port 5432 only without TLS, and at port 6432"
         for name in facts.renamed_with_tls
     ]
-    if facts.is_bitnami:
+    if facts.has_unknown_probes:
         notes.append(
-            "the probes of Bitnami's chart log in as the application's role, which the switch locks out."
-            " Replace them before the switch, as in step 1 of docs/how-to/move.md"
+            "set move.probe_role to the user of Bitnami's chart. Otherwise the switch locks its probes out"
         )
     return [Finding(note, blocks=False) for note in notes]
 
@@ -149,6 +151,8 @@ def _server(facts: ServerFacts) -> Iterator[str]:
         yield f"the source runs PostgreSQL {facts.major}; a move needs {oldest} to {facts.target_major}{remedy}"
     if not facts.pauses:
         yield from _replication(facts)
+    if facts.cannot_rename:
+        yield f"move.probe_role needs a superuser in move.from, and {facts.user} is none"
     if not facts.sees_sessions:
         yield f"{facts.user} must see and terminate sessions. Grant it pg_read_all_stats and pg_signal_backend"
     if (size := sum(one.size for one in facts.databases.values())) > USABLE * facts.target_free:

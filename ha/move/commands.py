@@ -1,4 +1,4 @@
-"""The operator's commands as the primary runs them: switch, stop, start and compare."""
+"""The operator's commands as the primary runs them: switch, reopen, stop, start and compare."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from dataclasses import replace
 from ha.base.process import back_off_s
 from ha.databases.platform_passwords import fits_verifier
 from ha.move import state as states
+from ha.move import way_back
 from ha.move.context import ERRORS, RESTORED, STEP_S, Context, Memory
+from ha.move.copy_back import fingerprints
 from ha.move.pause import Pause
 from ha.move.replica import Replica
 from ha.move.scope import Job, MoveError, Scope, brief
@@ -27,16 +29,19 @@ PAUSE_S = 10.0
 """The switch is given up when clients have waited for this long."""
 
 
-def run_command(move: Context, action: str, *, disconnect: bool) -> str:
+def run_command(move: Context, action: str, *, disconnect: bool, copies: bool) -> str:
     """Run a command, and return its message. Raises one of ERRORS."""
     if not move.is_primary() or (state := move.load()) is None:
         raise MoveError("the move has not begun, or the primary has changed; see `ha move`")
     if action == "start" and state.is_finished:
         return _start_over(move, state)
+    if state.phase in ("reopening", "reopened") or (action, state.phase) == ("reopen", "switched"):
+        return _go_back(move, state, action, copies=copies)
+    action = "stop" if action == "reopen" else action
     if state.phase == "switched":
         if action == "switch":
             return "the switch is done already"
-        raise MoveError("the switch is done, and the newest data is here. Remove `move` from the settings")
+        raise MoveError("the switch is done, and the newest data is here. To go back, run `ha move reopen`")
     if action == "switch":
         return (_request_pause if move.pauses else _switch)(move, disconnect=disconnect)
     return _compare(move) if action == "compare" else _stop_or_start(move, state, action)
@@ -135,6 +140,21 @@ def _record_failed_pause(move: Context, why: str, *, has_begun: bool) -> None:
             memory.switch_error = ""
 
 
+def _go_back(move: Context, state: State, action: str, *, copies: bool) -> str:
+    if action not in ("reopen", "stop") or (action == "stop" and not state.is_decided):
+        raise MoveError("`ha move reopen` has undone the switch, or is doing so; see `ha move`")
+    if state.phase == "reopened" and state.is_decided:
+        return "the source is open already, and the data here stays"
+    if state.phase != "switched" and not states.is_restored(state, move.memory.lineage):
+        return "the source is being reopened"
+    if move.memory.final_comparison:
+        move.memory.final_comparison.cancel()
+    with Scope(STEP_S) as scope:
+        run_step(move, scope)
+        assert move.state is not None
+        return way_back.begin(move, scope, move.state, copies=copies)
+
+
 def _start_over(move: Context, state: State) -> str:
     with Scope(STEP_S) as scope:
         if blockers := move.why_occupied(scope, state.databases):
@@ -210,7 +230,7 @@ def _commit(
     scope.limit(None)
     switched = replace(state, phase="switched", switched_at=time.time(), timeline=replica.source.timeline)
     move.memory.is_source_closed = True
-    move.save(switched, open_roles=True)
+    move.save(replace(switched, schemas=fingerprints(replica.databases)), open_roles=True)
     return switch, began
 
 

@@ -75,6 +75,8 @@ class Memory:
     failures: int = 0
     retry_at: float = 0.0
     hold_count: int = 0
+    step: str = ""
+    """What `ha move reopen` is doing."""
     is_source_closed: bool | None = None
     """Whether the source refused the applications' roles when it was last seen after the switch; None before that."""
     switches: bool = False
@@ -145,7 +147,7 @@ class Context:
             self._close_home()
             self._home = self.target.admin(self._home_scope, synchronous_commit="on")
             self.state = states.load(self._home)
-            self.memory.holds = bool(self.state and self.state.phase == "switching")
+            self.memory.holds = bool(self.state and self.state.holds_clients)
             self.is_known = True
         return self.state
 
@@ -174,7 +176,8 @@ class Context:
             state.name, move["user"], self.platform.source_password(), move["port"], move["sslmode"]
         )
         database, domain = next(iter(state.databases.values())), self.settings.pools.split(".", 2)[2:]
-        source = locate(scope, replace(login, address=state.address), move["hosts"], database, *domain)
+        login = replace(login, address=state.address, probe_role=move.get("probe_role", ""))
+        source = locate(scope, login, move["hosts"], database, *domain)
         return source, state if source.address == state.address else self.save(
             replace(state, address=source.address)
         )

@@ -114,7 +114,12 @@ def collect(
         target_major,
         {
             ours: _database(
-                source.admin(scope, theirs), target.admin(scope, ours), logins, owners[ours], pauses=pauses
+                source.admin(scope, theirs),
+                target.admin(scope, ours),
+                logins,
+                owners[ours],
+                source.probe_role,
+                pauses=pauses,
             )
             for ours, theirs in databases.items()
         },
@@ -127,10 +132,11 @@ def collect(
         shutil.disk_usage(volume).free,
         target_workers,
         standby_names,
-        is_bitnami,
+        is_bitnami and not source.probe_role,
         admin.column(OTHER_DATABASES, (list(databases.values()),)),
         [ours for ours, theirs in databases.items() if has_tls and ours != theirs],
         pauses=pauses,
+        cannot_rename=source.probe_role not in ("", source.user) and not source.is_superuser,
     )
 
 
@@ -167,7 +173,7 @@ def _rehearse_closing(admin: Session, role: str) -> str:
 
 
 def _database(
-    there: Session, here: Session, roles: Collection[str], owner: str, *, pauses: bool
+    there: Session, here: Session, roles: Collection[str], owner: str, probe_role: str, *, pauses: bool
 ) -> DatabaseFacts:
     [(size, encoding, old_owner)] = there.rows(DATABASE)
     administrators = set(there.column(ADMINISTRATORS)) - set(roles)
@@ -193,7 +199,7 @@ def _database(
             *privileges.notes(ownership, roles, owner),
             *(
                 f"the switch cannot lock out {one}, so it must have ended by then"
-                for one in other_writers(there, there.column("SHOW application_name")[0], roles)
+                for one in other_writers(there, there.column("SHOW application_name")[0], roles, probe_role)
             ),
             *(
                 f"the role {one} is not declared, so after the switch it can log in only to the source, whose data"

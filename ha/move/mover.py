@@ -99,6 +99,7 @@ class Mover:
             "equal": bool(state and state.is_equal),
             "differed": bool(state and state.has_differed),
             "source_reopened": bool(state and state.phase == "switched" and memory.is_source_closed is False),
+            "failed_reopen": state.failed_reopen if state else "",
             "finished": bool(state and state.is_finished),
         }
 
@@ -112,7 +113,7 @@ class Mover:
         replica, comparison = self._move.memory.replica, self._move.memory.final_comparison
         if comparison and comparison.is_running:
             return "comparing the rows as of the switch"
-        return replica.step if replica and replica.is_busy else ""
+        return replica.step if replica and replica.is_busy else self._move.memory.step
 
     def _left_out(self) -> list[str]:
         """Return a note for each database that the settings have gained since this move began."""
@@ -126,19 +127,19 @@ class Mover:
             if name not in state.databases
         ]
 
-    def command(self, action: str, *, disconnect: bool = False) -> str:
-        """Run `switch`, `stop`, `start` or `compare`, and return the message. Raises one of ERRORS."""
+    def command(self, action: str, *, disconnect: bool = False, copies: bool = True) -> str:
+        """Run `switch`, `reopen`, `stop`, `start` or `compare`, and return the message. Raises one of ERRORS."""
         memory = self._move.memory
         # A pause keeps the lock until it has ended.
         if action in ("switch", "compare") and memory.paused_at is not None:
             return "the pause is in progress"
-        memory.is_stop_requested = action == "stop"
+        memory.is_stop_requested = action in ("stop", "reopen")
         is_locked = self._lock.acquire(timeout=STEP_S)
         memory.is_stop_requested = False
         if not is_locked:
             raise MoveError("the previous step is still running; see `ha move`")
         try:
-            return run_command(self._move, action, disconnect=disconnect)
+            return run_command(self._move, action, disconnect=disconnect, copies=copies)
         finally:
             self._lock.release()
             self.wake.set()

@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from ha.move import source_fence
 from ha.move.context import Context
+from ha.move.copy_back import fingerprints
 from ha.move.final_comparison import Comparison
 from ha.move.initial_copy import copy_sequences
 from ha.move.scope import Job, MoveError, Scope
@@ -130,6 +131,7 @@ class Pause:
         switched = replace(
             self._state, phase="switched", switched_at=time.time(), timeline=self._copy.source.timeline
         )
+        switched = replace(switched, schemas=fingerprints(self._copy.databases))
         self._move.memory.is_source_closed = True
         self._move.save(
             replace(switched, result=str(Comparison()), is_equal=True, failed_pause=""), open_roles=True

@@ -79,6 +79,7 @@ class Source:
     is_superuser: bool = False
     timeline: str = ""
     reader_password: str = field(default="", repr=False)
+    probe_role: str = ""
 
     @property
     def reader_login(self) -> tuple[str, str]:

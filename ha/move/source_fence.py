@@ -26,6 +26,7 @@ __all__ = [
     "terminate",
     "terminate_all",
     "terminate_idle_from",
+    "terminate_probes",
 ]
 
 WAIT_S = 5.0
@@ -40,9 +41,11 @@ TERMINATE = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY (%s) AND datname = ANY (%s)
 """
 TERMINATE_IDLE = """
-SELECT CASE WHEN state = 'idle' THEN pg_terminate_backend(pid) END FROM pg_stat_activity
+SELECT CASE WHEN state = 'idle' AND backend_start < now() - interval '0.5 s' THEN pg_terminate_backend(pid) END
+FROM pg_stat_activity
 WHERE usename = ANY (%s) AND datname = ANY (%s)
 """
+"""A client that has just logged in would fail at its first statement, so it gets a moment for that."""
 TERMINATE_ALL = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = ANY (%s) AND application_name <> %s
 AND (backend_type = 'client backend' OR wait_event_type = 'Lock' AND usesysid IS NOT NULL)
@@ -51,14 +54,21 @@ STANDBYS_BEHIND = """
 SELECT application_name FROM pg_stat_replication WHERE replay_lsn IS NOT NULL AND flush_lsn < %s::pg_lsn
 AND pid NOT IN (SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active)
 """
-CLIENTS = """
+IS_PROBE = "(usename, client_addr) IS NOT DISTINCT FROM (%s::name, '127.0.0.1'::inet)"
+"""The condition for a session of the source's own probes or exporter. It takes their role."""
+PROBES = (
+    f"SELECT pid FROM pg_stat_activity WHERE {IS_PROBE} AND datname = ANY (%s) AND application_name <> %s"
+)
+TERMINATE_THESE = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid = ANY (%s)"
+CLIENTS = f"""
 SELECT DISTINCT usename, coalesce(host(client_addr), 'a local socket') FROM pg_stat_activity
 WHERE usename = ANY (%s) AND datname = ANY (%s) AND backend_type = 'client backend' AND application_name <> %s
+AND NOT {IS_PROBE}
 """
-OTHER_SESSIONS = """
+OTHER_SESSIONS = f"""
 SELECT DISTINCT format('%%s from %%s', usename, coalesce(host(client_addr), 'a local socket')) FROM pg_stat_activity
 WHERE datname = current_database() AND backend_type = 'client backend' AND usename <> ALL (%s)
-AND application_name <> %s
+AND application_name <> %s AND NOT {IS_PROBE}
 UNION ALL SELECT format('the prepared transaction %%L', gid) FROM pg_prepared_xacts WHERE database = current_database()
 """
 """Any session counts, because privileges do not show who can write: a SECURITY DEFINER function needs none."""
@@ -142,10 +152,17 @@ def terminate_all(scope: Scope, admin: Session, name: str, databases: Collection
         raise MoveError("a session on the source does not exit")
 
 
-def await_standbys(scope: Scope, admin: Session) -> None:
+def terminate_probes(scope: Scope, admin: Session, name: str, role: str, databases: Collection[str]) -> None:
+    """Terminate the probes' sessions, which may be a superuser's. Those that begin later are read-only by default."""
+    pids = admin.column(PROBES, (role, list(databases), name))
+    if pids and not scope.wait(lambda: not admin.rows(TERMINATE_THESE, (pids,)), WAIT_S):
+        raise MoveError(f"a session of {role} on the source does not exit")
+
+
+def await_standbys(scope: Scope, admin: Session, within_s: float | None = None) -> None:
     """Wait until the source's standbys have the closed roles, so that its failover cannot reopen them."""
     [lsn] = admin.column("SELECT pg_current_wal_flush_lsn()")
-    if not scope.wait(lambda: not admin.rows(STANDBYS_BEHIND, (lsn,)), WAIT_S):
+    if not scope.wait(lambda: not admin.rows(STANDBYS_BEHIND, (lsn,)), within_s or WAIT_S):
         raise MoveError(f"a standby of the source lags: {', '.join(admin.column(STANDBYS_BEHIND, (lsn,)))}")
 
 
@@ -160,9 +177,9 @@ def reopen(
     admin.rows("; ".join(statements))
 
 
-def other_writers(admin: Session, name: str, roles: Collection[str]) -> list[str]:
+def other_writers(admin: Session, name: str, roles: Collection[str], probe_role: str = "") -> list[str]:
     """Return the sessions and prepared transactions that could write to this database although `roles` are closed."""
-    return admin.column(OTHER_SESSIONS, (list(roles), name))
+    return admin.column(OTHER_SESSIONS, (list(roles), name, probe_role))
 
 
 def other_logins(admin: Session, roles: Collection[str]) -> list[str]:
@@ -176,8 +193,13 @@ def open_writers(admin: Session, roles: Collection[str]) -> list[str]:
 
 
 def direct_clients(
-    admin: Session, name: str, roles: Collection[str], databases: Collection[str], poolers: Collection[str]
+    admin: Session,
+    name: str,
+    roles: Collection[str],
+    databases: Collection[str],
+    poolers: Collection[str],
+    probe_role: str = "",
 ) -> list[str]:
-    """Return the roles' sessions that do not come from a pooler pod."""
-    rows = admin.rows(CLIENTS, (list(roles), list(databases), name))
+    """Return the roles' sessions that come neither from a pooler pod nor from the source's probes."""
+    rows = admin.rows(CLIENTS, (list(roles), list(databases), name, probe_role))
     return sorted(f"{role} from {address}" for role, address in rows if address not in poolers)

@@ -15,8 +15,18 @@ from ha.move.scope import MoveError, Session, quoted
 
 __all__ = ["State", "is_restored", "load", "may_close_again", "next_step", "parsed", "route", "save"]
 
-Phase = Literal["checking", "copying", "following", "switching", "switched", "stopping", "stopped"]
-Step = Literal["claim", "check", "follow", "discard", "reopen", "finish", "wait"]
+Phase = Literal[
+    "checking",
+    "copying",
+    "following",
+    "switching",
+    "switched",
+    "reopening",
+    "reopened",
+    "stopping",
+    "stopped",
+]
+Step = Literal["claim", "check", "follow", "discard", "go back", "reopen", "finish", "wait"]
 GUARD_S = 24 * 3600.0
 TABLE = """
 CREATE TABLE IF NOT EXISTS kube_flask.move (one boolean PRIMARY KEY DEFAULT true CHECK (one), state jsonb NOT NULL)
@@ -55,11 +65,27 @@ class State:
     """The source's timeline at the switch, or when it was last seen after that."""
     failed_pause: str = ""
     """Why the last pause failed. While this is set, `move.switch` begins no other one."""
+    schemas: Mapping[str, str] = field(default_factory=dict)
+    """A hash of each database's schema here at the switch."""
+    copies_back: bool = False
+    """Whether the phase `reopening` copies later writes to the source."""
+    failed_reopen: str = ""
+    """Why the last `ha move reopen` was undone."""
+
+    @property
+    def is_decided(self) -> bool:
+        """Whether one side has the applications for good: the move was switched, stopped or reopened."""
+        return self.phase in ("switched", "stopped") or (self.phase == "reopened" and not self.closed)
 
     @property
     def is_finished(self) -> bool:
-        """Whether the move was switched or stopped, and its objects are gone from both sides."""
-        return self.phase in ("switched", "stopped") and not (self.is_loaded or self.is_published)
+        """Whether the move is decided, and its objects are gone from both sides."""
+        return self.is_decided and not (self.is_loaded or self.is_published)
+
+    @property
+    def holds_clients(self) -> bool:
+        """Whether both sides may be closed, so that a new primary makes the clients wait."""
+        return self.phase in ("switching", "reopening", "reopened") and not self.is_decided
 
     def has_switched(self, databases: Mapping[str, str]) -> bool:
         """Return whether this move has switched one of these databases.
@@ -81,7 +107,7 @@ def may_close_again(state: State, timeline: str, now: float) -> bool:
 
 def is_restored(state: State, lineage: str) -> bool:
     """Return whether the state comes from a backup or survived `ha unlock`, and so may predate a switch."""
-    return state.phase not in ("switched", "stopped") and state.lineage not in ("", lineage)
+    return not state.is_decided and state.lineage not in ("", lineage)
 
 
 def next_step(state: State | None, databases: Mapping[str, str], lineage: str, *, has_copy: bool) -> Step:
@@ -92,11 +118,11 @@ def next_step(state: State | None, databases: Mapping[str, str], lineage: str, *
         return "wait"
     if state.is_finished and state.databases != databases and not state.has_switched(databases):
         return "claim"
-    if state.phase == "switched":
-        return "finish"
+    if state.phase in ("switched", "reopening"):
+        return "finish" if state.phase == "switched" else "go back"
     if state.closed:
         return "reopen"
-    if state.phase == "stopped":
+    if state.is_decided:
         return "wait"
     if state.phase in ("copying", "following") and has_copy:
         return "follow"

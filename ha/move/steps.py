@@ -9,10 +9,10 @@ from dataclasses import replace
 
 from ha.base.process import back_off_s
 from ha.databases.declared import Declared
-from ha.move import facts, source_fence, trial
+from ha.move import facts, source_fence, stand_in, trial, way_back
 from ha.move import state as states
 from ha.move.checks import findings, is_same_locale
-from ha.move.context import RESTORED, Context, Memory
+from ha.move.context import RESTORED, STEP_S, Context, Memory
 from ha.move.scope import MoveError, Scope, quoted
 from ha.move.snapshot_copy import SnapshotCopy
 from ha.move.source import Source, create_owner, remove_objects
@@ -42,6 +42,7 @@ def run_step(move: Context, scope: Scope) -> list[str]:
         "check": _check,
         "follow": _follow,
         "discard": _discard,
+        "go back": _go_back,
         "reopen": reopen,
         "finish": _finish,
     }
@@ -162,7 +163,9 @@ def _follow(move: Context, scope: Scope, state: State) -> list[str]:
 def _note_direct_clients(move: Context, scope: Scope, source: Source, state: State) -> None:
     theirs, poolers = list(state.databases.values()), move.platform.poolers.addresses()
     admin = source.admin(scope, theirs[0])
-    move.memory.direct_clients = source_fence.direct_clients(admin, state.name, state.roles, theirs, poolers)
+    move.memory.direct_clients = source_fence.direct_clients(
+        admin, state.name, state.roles, theirs, poolers, source.probe_role
+    )
 
 
 def _discard(move: Context, scope: Scope, state: State) -> list[str]:
@@ -198,11 +201,21 @@ def _require_unused(move: Context, scope: Scope, state: State) -> None:
         )
 
 
+def _go_back(move: Context, _: Scope, state: State) -> list[str]:
+    # The copy has no time limit, so the step's scope may be over afterwards.
+    if committed := way_back.close_here(move, state):
+        with Scope(STEP_S) as scope:
+            reopen(move, scope, committed)
+    return []
+
+
 def reopen(move: Context, scope: Scope, state: State) -> list[str]:
-    """Undo a switch that has not reached its commit point."""
+    """Open the source: after a switch that has not reached its commit point, or at the end of `ha move reopen`."""
     # This write fails on a former primary, whose successor may have switched.
     source, state = move.locate(scope, move.save(state))
     theirs = list(state.databases.values())
+    if state.phase == "reopened":
+        stand_in.remove(scope, source, theirs)
     source_fence.reopen(scope, source.admin(scope, theirs[0]), state.name, state.closed, theirs)
     move.save(replace(state, phase="following" if state.phase == "switching" else state.phase, closed=[]))
     move.hold(False)
@@ -218,15 +231,14 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
     if state.is_loaded:
         move.target.unsubscribe(scope, state.databases)
         if memory.final_comparison and memory.final_comparison.is_running:
-            return []
+            return _guard_source(move, scope, *move.locate(scope, state))
         move.target.drop_roles(scope, state.name, state.databases)
         state = move.save(replace(state if state.result else _with_verdict(state, memory), is_loaded=False))
         memory.final_comparison = None
     if state.lineage not in ("", memory.lineage):
         return []
     source, state = move.locate(scope, state)
-    blockers = _keep_source_closed(scope, source, state)
-    memory.is_source_closed = not blockers
+    blockers = _guard_source(move, scope, source, state)
     if state.is_published:
         remove_objects(scope, source, state.databases)
     if (cleaned := replace(state, is_published=False, timeline=source.timeline)) != state:
@@ -234,10 +246,18 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
     return blockers
 
 
+def _guard_source(move: Context, scope: Scope, source: Source, state: State) -> list[str]:
+    blockers = _keep_source_closed(scope, source, state)
+    move.memory.is_source_closed = not blockers
+    if not blockers and source.probe_role in state.closed:
+        stand_in.install(scope, source, list(state.databases.values()))
+    return blockers
+
+
 def _keep_source_closed(scope: Scope, source: Source, state: State) -> list[str]:
     theirs = list(state.databases.values())
     admin = source.admin(scope, theirs[0])
-    if not (reopened := source_fence.login_roles(admin, state.closed)):
+    if not (reopened := stand_in.open_roles(admin, state.closed, source.probe_role)):
         return []
     if not states.may_close_again(state, source.timeline, time.time()):
         return [

@@ -60,6 +60,7 @@ class Closing:
     def __init__(self, scope: Scope, replica: Replica, announce: Callable[[str], None]) -> None:
         source = replica.source
         self._scope, self._announce, self._name = scope, announce, source.name
+        self._probe_role = source.probe_role
         self.sessions = [(one, source.admin(scope, one.theirs)) for one in replica.databases]
         self._admin = self.sessions[0][1]
         self._databases = [one.theirs for one in replica.databases]
@@ -84,6 +85,7 @@ class Closing:
         source_fence.close(self._admin, closed, self._databases)
         self._announce("source closed")
         source_fence.terminate(self._scope, self._admin, closed, self._databases)
+        source_fence.terminate_probes(self._scope, self._admin, self._name, self._probe_role, self._databases)
         source_fence.await_standbys(self._scope, self._admin)
         if terminates_all:
             source_fence.terminate_all(self._scope, self._admin, self._name, self._databases)
@@ -93,7 +95,7 @@ class Closing:
 
     def _require_no_writers(self, closed: Collection[str]) -> None:
         for database, there in self.sessions:
-            if writers := source_fence.other_writers(there, self._name, closed):
+            if writers := source_fence.other_writers(there, self._name, closed, self._probe_role):
                 raise MoveError(
                     f"these could still write to {database.theirs}; end them first: {', '.join(writers)}"
                 )

@@ -54,6 +54,7 @@ def test_waiting_ends_when_the_move_stays_blocked_and_names_are_escaped(run, mon
         {"phase": "switched", "finished": True, "differed": True},
         {"phase": "switched", "finished": True, "source_reopened": True},
         {"phase": "stopped", "finished": True},
+        {"phase": "reopened", "finished": True},
     ],
 )
 def test_a_difference_or_an_outdated_target_fails_the_command(run, status):

@@ -11,6 +11,7 @@ from ha.move.compare import differs_while_written
 from ha.move.initial_copy import loadable
 from ha.move.scope import MoveError, Program, Scope
 from ha.move.state import State, may_close_again, next_step, parsed, route
+from ha.move.way_back import why_not_copied
 
 DATABASES = {"shop": "old"}
 STATE = State("kube_flask_move_1", DATABASES, lineage="a", address="192.0.2.1", roles=["shop"])
@@ -36,6 +37,11 @@ FACTS = ServerFacts("postgres", 15, 17, {"shop": DatabaseFacts()}, {"shop": Role
         ({"phase": "switched", "databases": {**DATABASES, "blog": "blog"}}, False, "finish"),
         ({"phase": "switched", "databases": {"shop": "another"}}, False, "claim"),
         ({"phase": "stopped", "databases": {**DATABASES, "blog": "blog"}}, False, "claim"),
+        ({"phase": "reopening", "closed": ["shop"]}, False, "go back"),
+        ({"phase": "reopening", "closed": ["shop"], "lineage": "b"}, False, "wait"),
+        ({"phase": "reopened", "closed": ["shop"]}, False, "reopen"),
+        ({"phase": "reopened", "closed": ["shop"], "lineage": "b"}, False, "wait"),
+        ({"phase": "reopened"}, False, "wait"),
         ({"phase": "stopping"}, False, "discard"),
         ({"phase": "stopped"}, False, "wait"),
         ({"lineage": ""}, False, "check"),
@@ -52,6 +58,7 @@ def test_the_next_step(changes, has_copy, step):
         ({"phase": "stopped"}, True),
         ({"phase": "switching"}, True),
         ({"phase": "switched"}, False),
+        ({"phase": "reopened"}, True),
         ({"address": ""}, False),
         ({"lineage": "b"}, False),
     ],
@@ -93,7 +100,8 @@ def test_only_a_recent_failover_of_the_source_closes_it_again(timeline, now, clo
         ({"roles": {}}, "move.create_owner", True),
         ({"other_databases": ["blog"]}, "blog does not move", False),
         ({"renamed_with_tls": ["shop"]}, "only without TLS", False),
-        ({"is_bitnami": True}, "probes", False),
+        ({"has_unknown_probes": True}, "set move.probe_role", False),
+        ({"cannot_rename": True}, "needs a superuser", True),
         ({"databases": {"shop": DatabaseFacts(open_writers=["job"])}}, "could still write", True),
         (
             {"databases": {"shop": DatabaseFacts(ctype="C.UTF-8", target_ctype="C")}},
@@ -215,3 +223,10 @@ def test_a_definition_may_differ_only_as_it_did_directly_after_the_load(loaded, 
 def test_a_difference_that_an_earlier_release_has_stored_is_kept(result, has_differed):
     stored = {"name": "kube_flask_move_1", "databases": {}, "result": result, "of_a_later_release": 1}
     assert parsed(stored).has_differed == has_differed
+
+
+@pytest.mark.parametrize(
+    ("has_differed", "is_open", "copies"), [(False, False, True), (True, False, False), (False, True, False)]
+)
+def test_nothing_is_copied_back_over_rows_that_only_the_source_may_have(has_differed, is_open, copies):
+    assert (not why_not_copied(replace(STATE, has_differed=has_differed), is_source_open=is_open)) == copies

@@ -1,0 +1,153 @@
+"""Give the source the rows that the applications have written here since the switch.
+
+Each table that differs is replaced, in one transaction for each database, which commits only when all tables are equal.
+A temporary role without memberships writes them, because a constraint or an index can run a user's function.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+
+from ha.move import catalog, large_objects, schema_dump
+from ha.move.catalog import Table
+from ha.move.compare import differing_buckets, read_both
+from ha.move.initial_copy import copy_sequences
+from ha.move.replica import Database
+from ha.move.scope import MoveError, Scope, Session, quoted
+from ha.move.source import Source, create_reader, remove_objects
+from ha.move.state import State
+from ha.move.target import Target
+
+__all__ = ["WITH_A_DUMP", "CopyBack", "fingerprints"]
+
+WITH_A_DUMP = (
+    "Go back with a dump (docs/how-to/move.md), or leave them here with `ha move reopen --without-copy`"
+)
+CHUNK_BYTES = 1 << 16
+SCHEMAS = "SELECT nspname FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$)'"
+
+
+def fingerprints(databases: Iterable[Database]) -> dict[str, str]:
+    """Return a hash of each copied database's schema, as this server prints it."""
+    return {one.ours: _fingerprint(one.loaded.entries) for one in databases if one.loaded}
+
+
+def _fingerprint(entries: schema_dump.Entries) -> str:
+    return hashlib.sha256(json.dumps(_compared(entries), sort_keys=True).encode()).hexdigest()
+
+
+def _compared(entries: schema_dump.Entries) -> schema_dump.Entries:
+    return {key: texts for key, texts in entries.items() if not key.startswith(schema_dump.PRESENT_BEFORE)}
+
+
+@dataclass(frozen=True)
+class CopyBack:
+    """One attempt. `report` takes the present step. The methods raise MoveError and psycopg2.Error."""
+
+    scope: Scope
+    source: Source
+    target: Target
+    state: State
+    report: Callable[[str], None]
+
+    def check(self) -> None:
+        """Raise MoveError unless rows are all that has changed. This changes nothing."""
+        if not self.source.is_superuser:
+            raise MoveError(f"only a superuser in move.from can copy later writes back. {WITH_A_DUMP}")
+        for ours, theirs in self.state.databases.items():
+            entries = self.target.dump(self.scope, ours, self.state.name)
+            if _fingerprint(entries) == self.state.schemas.get(ours):
+                continue
+            pair = _compared(self.source.dump(self.scope, theirs)), _compared(entries)
+            if differences := schema_dump.differences(*pair, {}):
+                raise MoveError(
+                    f"the schema of {ours} has changed since the switch ({differences[0]}), so later writes do not fit"
+                    f" the source. {WITH_A_DUMP}"
+                )
+
+    def run(self) -> int:
+        """Copy while neither side accepts writes, and return the number of tables that have differed."""
+        self.report("comparing the schema")
+        self.check()
+        self._drop_roles()
+        password = create_reader(self.scope, self.source, list(self.state.databases.values()))
+        source = replace(self.source, reader_password=password)
+        # As in logical replication, the rows arrive without triggers and without checks of foreign keys.
+        self._admin().run("ALTER ROLE {} SET session_replication_role = replica", source.name)
+        self.target.create_roles(self.scope, ())
+        writers = {ours: source.reader(self.scope, theirs) for ours, theirs in self.state.databases.items()}
+        count = sum(self._copy_database(source, ours, writer) for ours, writer in writers.items())
+        for writer in writers.values():
+            writer.rows("COMMIT")
+        self.scope.close(*writers.values())
+        self._drop_roles()
+        return count
+
+    def _admin(self) -> Session:
+        return self.source.admin(self.scope, next(iter(self.state.databases.values())))
+
+    def _drop_roles(self) -> None:
+        remove_objects(self.scope, self.source, self.state.databases)
+        self.target.drop_roles(self.scope, self.state.name, self.state.databases)
+
+    def _copy_database(self, source: Source, ours: str, writer: Session) -> int:
+        theirs = self.state.databases[ours]
+        there, here = source.admin(self.scope, theirs), self.target.admin(self.scope, ours)
+        there.rows("SET statement_timeout = 0")
+        if large_objects.digest(there) != large_objects.digest(here):
+            raise MoveError(f"the large objects of {ours} have changed since the switch. {WITH_A_DUMP}")
+        tables, sequences = catalog.tables(here), catalog.sequences(here)
+        _let_write(there, source.name, tables, sequences)
+        self.target.let_read(here, tables, sequences)
+        reader, parameters = self.target.reader(self.scope, ours), source.session_values(self.scope, theirs)
+        writer.rows("BEGIN")
+        differing = self._differing(f"{ours}: comparing rows", writer, reader, tables)
+        for number, table in enumerate(differing):
+            self.report(f"{ours}: copying back: {number} of {len(differing)} tables")
+            _replace_rows(reader, writer, table, parameters)
+        if differing and (left := self._differing(f"{ours}: comparing rows again", writer, reader, tables)):
+            raise MoveError(f"the rows of {left[0]} still differ after the copy; something else writes to it")
+        copy_sequences(reader, writer, sequences)
+        self.scope.close(reader)
+        return len(differing)
+
+    def _differing(self, step: str, there: Session, here: Session, tables: Sequence[Table]) -> list[Table]:
+        found = []
+        for number, table in enumerate(tables):
+            self.report(f"{step}: {number} of {len(tables)} tables")
+            found += [table] if differing_buckets(*read_both(there, here, table)) else []
+        return found
+
+
+def _let_write(admin: Session, role: str, tables: Iterable[Table], sequences: Iterable[str]) -> None:
+    for schema in admin.column(SCHEMAS):
+        admin.run("GRANT USAGE ON SCHEMA {} TO {}", schema, role)
+    for table in tables:
+        admin.rows(f"GRANT SELECT, INSERT, DELETE ON {table.sql} TO {role}")
+    for sequence in sequences:
+        admin.rows(f"GRANT SELECT, UPDATE ON SEQUENCE {sequence} TO {role}")
+
+
+def _replace_rows(reader: Session, writer: Session, table: Table, parameters: Mapping[str, str]) -> None:
+    """Replace a table's rows in the writer's open transaction. TRUNCATE would refuse a referenced table."""
+    columns = f" ({', '.join(map(quoted, table.columns))})" if table.columns else ""
+    output, into = os.pipe()
+
+    def read() -> None:
+        with open(into, "wb") as stream, reader.connection.cursor() as cursor:
+            cursor.copy_expert(f"COPY {table.sql}{columns} TO STDOUT", stream)
+
+    with ThreadPoolExecutor(1, thread_name_prefix="move-copy-back") as threads:
+        reading = threads.submit(read)
+        with open(output, "rb") as stream, writer.connection.cursor() as cursor:
+            cursor.execute(f"DELETE FROM ONLY {table.sql}")
+            # A function in a constraint may rely on the database's search_path.
+            cursor.execute("SELECT set_config('search_path', %s, true)", (parameters["search_path"],))
+            cursor.copy_expert(f"COPY {table.sql}{columns} FROM STDIN", stream, CHUNK_BYTES)
+            cursor.execute("RESET search_path")
+        reading.result()

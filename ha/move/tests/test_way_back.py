@@ -1,0 +1,157 @@
+"""`ha move reopen` returns to the source with every acknowledged write, and never opens both sides."""
+
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+
+from ha.commands.move import report
+from ha.move.scope import MoveError
+from ha.move.tests.servers import refusal, until
+from ha.move.tests.test_after_the_switch import application
+from ha.move.tests.test_move_with_servers import (
+    APPLICATION,
+    LEDGER,
+    LEFTOVERS,
+    ODD,
+    Killed,
+    at_step,
+    ids,
+    writer,
+)
+from ha.tests.local_postgres import rows
+
+pytestmark = pytest.mark.full
+
+LATER = f"""
+UPDATE kinds SET name = E'\\\\.\\n', r = random() WHERE id < 9;
+DELETE FROM keyless; INSERT INTO parts VALUES (2, now());
+INSERT INTO tenants VALUES (5); INSERT INTO links VALUES ('plain'); INSERT INTO {ODD}.{ODD} DEFAULT VALUES;
+UPDATE plain SET g = 'ö'; SELECT nextval('invoice')
+"""
+TABLES = "ledger", "kinds", "keyless", "parts", "tenants", "links", "plain", f"{ODD}.{ODD}"
+
+
+@pytest.fixture
+def switched(move):
+    move.source.sql(LEDGER)
+    move.until_ready()
+    move.switch()
+    application(move.target, "INSERT INTO ledger DEFAULT VALUES")
+    return move
+
+
+def reopen(move, **options):
+    move.mover.command("reopen", **options)
+    return move.run_until(lambda status: status["finished"])
+
+
+def open_sides(move):
+    return move.source.is_open, move.target.is_open
+
+
+@pytest.mark.parametrize("more", [{}, {"probe_role": "shop", "pause": True}])
+def test_later_writes_arrive_on_the_source(move, more):
+    move.config.update(more)
+    move.source.sql(APPLICATION)
+    move.declared = replace(move.declared, switches=True)
+    move.run_until(lambda status: status["finished"])
+    application(move.target, LATER)
+    with writer(move.target) as acknowledged:
+        until(lambda: acknowledged)
+        status = reopen(move)
+    assert (status["phase"], status["failed_reopen"], open_sides(move)) == ("reopened", "", (True, False))
+    assert set(acknowledged) <= ids(move.source)
+    for table in TABLES:
+        query = f"SELECT t::text FROM {table} t ORDER BY 1"
+        assert move.source.sql(query) == move.target.sql(query)
+    insert = "INSERT INTO ledger DEFAULT VALUES RETURNING id, nextval('invoice')"
+    [(new, invoice)] = application(move.source, insert)
+    assert (new > max(acknowledged), invoice) == (True, 1001)
+    assert move.source.sql(LEFTOVERS) == move.target.sql(LEFTOVERS) == []
+    # Neither `move.switch`, a new primary nor `stop` changes anything now.
+    move.epoch += 1
+    move.tick()
+    move.mover.command("stop")
+    assert (move.tick()["phase"], open_sides(move)) == ("reopened", (True, False))
+    assert (move.mover.route()["port"], move.mover.route()["hold"]) == (move.source.port, False)
+    assert set(acknowledged) <= ids(move.target)
+
+
+def test_before_the_switch_it_stops_the_move(move):
+    move.source.sql(LEDGER)
+    move.until_ready()
+    assert (reopen(move)["phase"], move.source.is_open, move.source.sql(LEFTOVERS)) == ("stopped", True, [])
+
+
+@pytest.mark.parametrize("step", ["clients held", "target closed", "copied back", "source chosen"])
+def test_the_next_primary_completes_it(switched, monkeypatch, step):
+    def die():
+        raise Killed
+
+    at_step(switched, monkeypatch, step, die)
+    with writer(switched.target) as acknowledged:
+        with pytest.raises(Killed):
+            reopen(switched)
+        assert open_sides(switched) != (True, True)
+        switched.epoch += 1
+        monkeypatch.setattr(switched.context, "announce", lambda _: None)
+        switched.run_until(lambda status: status["finished"])
+    assert (open_sides(switched), switched.mover.route()["hold"]) == ((True, False), False)
+    assert {2, *acknowledged} <= ids(switched.source)
+
+
+def test_a_copy_that_fails_changes_neither_side(switched, monkeypatch):
+    switched.source.sql("BEGIN READ WRITE; ALTER TABLE ledger ADD CONSTRAINT few CHECK (id < 2); COMMIT")
+    status = reopen(switched)
+    assert (status["phase"], open_sides(switched), switched.mover.route()) == ("switched", (False, True), {})
+    assert 'check constraint "few"' in "\n".join(report(status))
+    assert (ids(switched.source), switched.source.sql(LEFTOVERS), switched.target.sql(LEFTOVERS)) == (
+        {1},
+        [],
+        [],
+    )
+    switched.source.sql("BEGIN READ WRITE; ALTER TABLE ledger DROP CONSTRAINT few; COMMIT")
+    assert (reopen(switched)["failed_reopen"], ids(switched.source)) == ("", {1, 2})
+
+
+def test_a_migration_since_the_switch_is_refused_until_the_source_has_it_too(switched):
+    application(switched.target, migration := "CREATE INDEX ON ledger (note)")
+    with pytest.raises(MoveError, match="only the target has index ledger_note_idx"):
+        switched.mover.command("reopen")
+    assert open_sides(switched) == (False, True)
+    switched.source.sql(f"BEGIN READ WRITE; {migration}; COMMIT")
+    assert (reopen(switched)["phase"], ids(switched.source)) == ("reopened", {1, 2})
+
+
+def test_new_large_objects_are_not_left_behind_unless_asked(switched):
+    application(switched.target, "SELECT lo_from_bytea(0, 'a')")
+    assert "large objects of shop have changed" in reopen(switched)["failed_reopen"]
+    assert reopen(switched, copies=False)["phase"] == "reopened"
+    assert (open_sides(switched), ids(switched.source), ids(switched.target)) == ((True, False), {1}, {1, 2})
+
+
+def test_a_users_function_gets_no_rights_from_the_copy(move):
+    application(
+        move.source,
+        "CREATE FUNCTION plain() RETURNS bool LANGUAGE plpgsql AS $$ BEGIN RESET ROLE;"
+        " RETURN NOT (SELECT rolsuper FROM pg_roles WHERE rolname = session_user); END $$;"
+        " CREATE FUNCTION outer_one() RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN plain(); END';"
+        " CREATE TABLE ledger (id int PRIMARY KEY CHECK (outer_one()))",
+    )
+    move.until_ready()
+    move.switch()
+    application(move.target, "INSERT INTO ledger VALUES (1)")
+    assert (reopen(move)["failed_reopen"], ids(move.source)) == ("", {1})
+
+
+def test_a_session_here_cannot_write_afterwards_and_the_move_can_begin_again(switched):
+    with closing(switched.target.log_in()) as session:
+        reopen(switched)
+        assert refusal(lambda: rows(session, "INSERT INTO ledger DEFAULT VALUES"))
+    with pytest.raises(MoveError, match="not empty here"):
+        switched.mover.command("start")
+    switched.target.sql("DROP TABLE ledger")
+    switched.mover.command("start")
+    switched.until_ready()
+    assert (switched.switch()["equal"], ids(switched.target)) == (True, {1, 2})

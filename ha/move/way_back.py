@@ -1,0 +1,106 @@
+"""`ha move reopen`: return to the source after the switch.
+
+This reverses the switch. The pooler pods hold their clients, the roles are closed here, and later writes are copied
+back. One synchronous commit then gives the phase `reopened`, and only after it is the source opened (steps.reopen).
+Before that commit, any failure is undone by opening the roles here again. The data here is never removed.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+
+from ha.move import source_fence, stand_in
+from ha.move.context import ERRORS, Context
+from ha.move.copy_back import CopyBack
+from ha.move.scope import MoveError, Scope, brief
+from ha.move.source import Source
+from ha.move.state import State
+
+__all__ = ["begin", "close_here", "why_not_copied"]
+
+log = logging.getLogger("ha.move")
+HOLD_S = 600.0
+"""Clients wait this long at most, and then get errors until the copy has ended."""
+STANDBYS_S = 600.0
+"""The time in which the source's standbys must have the copied rows, so that its failover cannot lose them."""
+
+
+def why_not_copied(state: State, *, is_source_open: bool) -> str:
+    """Return why the source may have rows that a copy from here would destroy, or ""."""
+    if is_source_open:
+        return "the source was opened by hand, and may have newer writes"
+    return "the copy differed from the source at the switch" if state.has_differed else ""
+
+
+def begin(move: Context, scope: Scope, state: State, *, copies: bool) -> str:
+    """Record the request, unless it is known to fail. The next step carries it out. Raises one of ERRORS."""
+    source, state = move.locate(scope, state)
+    if copies:
+        _copy_back(move, scope, source, state).check()
+    begun = replace(state, phase="reopening", copies_back=copies, failed_reopen="")
+    # In this phase the route leads to the source, which is still closed.
+    move.hold(True)
+    move.save(replace(begun, lineage=move.memory.lineage))
+    return "copying later writes back, and reopening the source" if copies else "reopening the source"
+
+
+def close_here(move: Context, state: State) -> State | None:
+    """Close the roles here and copy back. Return the state after the commit point, or None if it was undone."""
+    move.memory.hold_s = HOLD_S
+    move.hold(True)
+    try:
+        with Scope() as scope:
+            state = _close_and_copy(move, scope, state)
+    except ERRORS as error:
+        log.warning("move: the source was not reopened: %s", brief(error))
+        # With these two flags, the next step drops the copy's roles on both sides.
+        undone = replace(state, phase="switched", is_loaded=True, is_published=True)
+        move.load()
+        move.save(replace(undone, failed_reopen=brief(error)), open_roles=True)
+        move.hold(False)
+        move.platform.poolers.update(move.platform.poolers.addresses())
+        return None
+    finally:
+        move.memory.step = ""
+    state = move.save(replace(state, phase="reopened"))
+    move.announce("source chosen")
+    return state
+
+
+def _close_and_copy(move: Context, scope: Scope, state: State) -> State:
+    source, state = move.locate(scope, state)
+    here, poolers = move.target.admin(scope), move.platform.poolers
+    poolers.update(poolers.addresses())
+    move.announce("clients held")
+    source_fence.await_logins(scope, here)
+    for role in move.target.open_roles(scope, state.roles):
+        here.run("ALTER ROLE {} NOLOGIN", role)
+    source_fence.terminate(scope, here, state.roles, state.databases)
+    # This fails on a former primary, whose successor may have newer rows.
+    move.save(state)
+    move.announce("target closed")
+    if state.copies_back:
+        count = _copy_back(move, scope, source, state).run()
+        log.info("move: copied %d tables back to the source", count)
+        move.memory.step = "waiting until the source's standbys have the copy"
+        source_fence.await_standbys(
+            scope, source.admin(scope, next(iter(state.databases.values()))), STANDBYS_S
+        )
+        move.announce("copied back")
+        now, state = move.locate(scope, state)
+        if now.timeline != source.timeline:
+            raise MoveError("the source has failed over during the copy")
+    return state
+
+
+def _copy_back(move: Context, scope: Scope, source: Source, state: State) -> CopyBack:
+    admin = source.admin(scope, next(iter(state.databases.values())))
+    is_open = bool(stand_in.open_roles(admin, state.closed, source.probe_role))
+    if why := why_not_copied(state, is_source_open=is_open):
+        raise MoveError(f"{why}, so nothing is copied back. Run `ha move reopen --without-copy`")
+
+    def report(step: str) -> None:
+        move.memory.step = step
+
+    return CopyBack(scope, source, move.target, state, report)
