@@ -130,12 +130,13 @@ def _add_move_command(commands: Subparsers) -> None:
     move.add_argument(
         "action",
         nargs="?",
-        choices=("switch", "reopen", "stop", "start", "compare"),
-        help="switch: cut over; reopen: go back to the source, with later writes;"
+        choices=("restart", "switch", "reopen", "stop", "start", "compare"),
+        help="restart: set wal_level on a source with repmgr, without a failover;"
+        " switch: cut over; reopen: go back to the source, with later writes;"
         " stop: undo the move on both sides; start: copy again; compare: compare again",
     )
     move.add_argument("--wait", action="store_true", help="show progress until the switch is possible")
-    move.add_argument("--disconnect", action="store_true", help="switch although clients bypass the poolers")
+    move.add_argument("--disconnect", action="store_true", help="go on although clients bypass the poolers")
     move.add_argument("--without-copy", action="store_true", help="reopen, but leave later writes here")
     move.add_argument("--json", action="store_true", help="print JSON instead of text")
 

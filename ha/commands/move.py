@@ -6,7 +6,7 @@ import json
 import math
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from ha.base.names import named
@@ -56,6 +56,8 @@ def move(
 def _run(
     settings: Settings, action: str | None, options: Mapping[str, bool], *, wait: bool, as_json: bool
 ) -> int:
+    if action == "restart":
+        _wait(settings, lambda status: _is_time_to_restart(status, disconnect=options["disconnect"]))
     if action:
         answer = _request(settings, "POST", COMMAND_S, {"action": action, **options})
         if isinstance(answer, str) or not answer.ok:
@@ -66,7 +68,7 @@ def _run(
             flush=True,
         )
     waits = wait or action in ("switch", "reopen", "stop", "compare")
-    status = _wait(settings) if waits else _status(settings)
+    status = _wait(settings, _is_settled) if waits else _status(settings)
     if isinstance(status, str):
         return _fail(status)
     print(json.dumps(status, indent=2) if as_json else "\n".join(map(_printable, report(status))))
@@ -78,6 +80,7 @@ def _run(
     # The databases here are then empty or outdated, so a script must not go on to remove the source.
     is_given_up = status.get("source_reopened") or status["phase"] in ("stopped", "reopened")
     is_given_up = is_given_up or (action == "switch" and status["phase"] != "switched")
+    has_failed = has_failed or (_awaits_restart(status) and status["switch_declared"])
     return 1 if waits and (has_failed or is_given_up or status.get("failed_pause")) else 0
 
 
@@ -135,9 +138,22 @@ def _next(status: Status) -> str:
         return (
             "point the applications at the source and remove `move` from the settings, or run `ha move start`"
         )
+    if _awaits_restart(status):
+        return "ha move restart, once the applications connect only through the pooler pods"
     if _awaits_operator(status):
         return "ha move switch"
     return "ha move --wait" + (", after fixing the above" if status["blockers"] else "")
+
+
+def _awaits_restart(status: Status) -> bool:
+    return bool(status.get("needs_restart") and status["tried"])
+
+
+def _is_time_to_restart(status: Status, *, disconnect: bool) -> bool:
+    """Return whether the primary can now restart the source, or say that this is not needed."""
+    if status.get("needs_restart"):
+        return _awaits_restart(status) and (disconnect or not status["direct_clients"])
+    return bool(status["phase"] != "checking" or status.get("tried"))
 
 
 def _awaits_operator(status: Status) -> bool:
@@ -147,25 +163,27 @@ def _awaits_operator(status: Status) -> bool:
 def _is_settled(status: Status) -> bool:
     return bool(
         _awaits_operator(status)
+        or _awaits_restart(status)
         or status["finished"]
         or (status["differences"] and status["phase"] == "following")
     )
 
 
-def _wait(settings: Settings) -> Status | str:
-    """Print the progress until the move is ready, finished or blocked, and return its last status."""
+def _wait(settings: Settings, is_done: Callable[[Status], bool]) -> Status | str:
+    """Print the progress until the status is the awaited one or the move is blocked, and return its last status."""
     began = unblocked_at = shown_at = time.monotonic()
     shown = ""
     while True:
         status, now = _with_declared_switch(settings, _status(settings)), time.monotonic()
         if isinstance(status, str):
             line = status
-        elif _is_settled(status):
+        elif is_done(status):
             return status
         else:
             stuck = [*status["blockers"], *([status["restarted_because"]] if status["retry_in_s"] else [])]
             is_idle = status["phase"] == "following" and not status["step"]
-            stuck += [f"waiting until {one} is gone" for one in status["direct_clients"] if status["ready"]]
+            is_due = status["ready"] or _awaits_restart(status)
+            stuck += [f"waiting until {one} is gone" for one in status["direct_clients"] if is_due]
             stuck += ["the target has not caught up"] if is_idle and not status["ready"] else []
             stuck += ["waiting for the switch"] if status["ready"] else []
             line = f"{status['phase']} {next(iter(stuck), status['step'])}".strip()
@@ -185,7 +203,7 @@ def _wait(settings: Settings) -> Status | str:
 
 def _with_declared_switch(settings: Settings, status: Status | str) -> Status | str:
     """Add a `move.switch` that the primary has not read yet. A script would take exit code 0 for the switch."""
-    if isinstance(status, str) or not _awaits_operator(status):
+    if isinstance(status, str) or not (_awaits_operator(status) or _awaits_restart(status)):
         return status
     declared = DeclaredSource(KubernetesApi(), config_map=named(settings, CONFIG_MAP)).refresh()
     return {**status, "switch_declared": declared.switches}

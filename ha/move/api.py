@@ -18,7 +18,7 @@ from ha.quorum.record import Record
 
 __all__ = ["start"]
 
-ACTIONS = ("switch", "reopen", "stop", "start", "compare")
+ACTIONS = ("restart", "switch", "reopen", "stop", "start", "compare")
 
 
 class SourcePassword:

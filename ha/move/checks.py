@@ -115,8 +115,7 @@ def findings(
     if not (facts.limits_slots or facts.pauses):
         text = (
             "a replication slot could fill the source's disk. Choose a limit that fits its free space, and run on the"
-            " source: ALTER SYSTEM SET max_slot_wal_keep_size = '4GB'; then SELECT pg_reload_conf()"
-            " (Bitnami: set it in postgresql.extendedConf)."
+            " source: ALTER SYSTEM SET max_slot_wal_keep_size = '4GB'; then SELECT pg_reload_conf()."
             " If the source lacks that parameter, set move.allow_unlimited_slot and watch its disk"
         )
         found.append(Finding(text, not allow_unlimited_slot))
@@ -167,7 +166,8 @@ def _replication(facts: ServerFacts) -> Iterator[str]:
     if facts.wal_level != "logical":
         yield (
             f"the source has wal_level = {facts.wal_level}. Set it to logical and restart the source"
-            " (Bitnami: in postgresql.extendedConf; RDS: rds.logical_replication = 1)"
+            " (RDS: rds.logical_replication = 1), or set move.pause. Do not restart the pods of Bitnami's chart, which"
+            " can leave two primaries; with a superuser in move.from, `ha move restart` does it safely"
         )
     elif facts.replication_refusal:
         yield (

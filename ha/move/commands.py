@@ -1,4 +1,4 @@
-"""The operator's commands as the primary runs them: switch, reopen, stop, start and compare."""
+"""The operator's commands as the primary runs them: restart, switch, reopen, stop, start and compare."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from ha.base.process import back_off_s
 from ha.databases.platform_passwords import fits_verifier
+from ha.move import source_restart, way_back
 from ha.move import state as states
-from ha.move import way_back
 from ha.move.context import ERRORS, RESTORED, STEP_S, Context, Memory
 from ha.move.copy_back import fingerprints
 from ha.move.pause import Pause
@@ -37,6 +37,8 @@ def run_command(move: Context, action: str, *, disconnect: bool, copies: bool) -
         return _start_over(move, state)
     if state.phase in ("reopening", "reopened") or (action, state.phase) == ("reopen", "switched"):
         return _go_back(move, state, action, copies=copies)
+    if action == "restart":
+        return _restart(move, disconnect=disconnect)
     action = "stop" if action == "reopen" else action
     if state.phase == "switched":
         if action == "switch":
@@ -70,6 +72,26 @@ def switch_if_declared(move: Context) -> None:
         if memory.hold_count != holds:
             memory.failed_holds += 1
             memory.switch_at = time.monotonic() + back_off_s(memory.failed_holds, RETRY_S, RETRY_MAX_S)
+
+
+def _restart(move: Context, *, disconnect: bool) -> str:
+    with Scope(STEP_S, shares=True) as scope:
+        move.memory.blockers = run_step(move, scope)
+    if move.state is None or move.state.phase in ("stopping", "stopped"):
+        raise MoveError("the move is stopped; run `ha move start` first")
+    if move.memory.blockers:
+        raise MoveError(f"the source was not restarted: {move.memory.blockers[0]}")
+    if not move.memory.needs_restart:
+        return "the source needs no restart"
+    if not move.has_passed_trial:
+        raise MoveError(
+            "the source was not restarted, because the checks have not finished; see `ha move --wait`"
+        )
+    message = source_restart.restart(move, disconnect=disconnect)
+    move.memory.needs_restart = False
+    with Scope(STEP_S, shares=True) as scope:
+        move.memory.blockers = run_step(move, scope)
+    return message
 
 
 def _request_pause(move: Context, *, disconnect: bool) -> str:

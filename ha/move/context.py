@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -85,7 +86,10 @@ class Memory:
     failed_holds: int = 0
     switch_at: float = 0.0
     needs_restart: bool = False
-    """Whether nothing blocks the move but a parameter of the source that takes a restart."""
+    """Whether the source lacks a parameter that `ha move restart` can set."""
+    split: list[str] = field(default_factory=list)
+    split_at: float = -math.inf
+    """When `split`, the description of the source's several primaries, was made."""
     trial: Trial | None = None
     trial_error: str = ""
     trial_at: float = 0.0
@@ -169,15 +173,23 @@ class Context:
         log.info("move step: %s", step)
         time.sleep(self.settings.failpoints.seconds("move-slow-steps"))
 
-    def locate(self, scope: Scope, state: State) -> tuple[Source, State]:
-        """Find the source's primary, and record its address for the pooler pods."""
+    def login(self, state: State) -> Source:
+        """Return the administrator's login, at the address at which the source's primary was last found."""
         move = self.config
         login = Source(
             state.name, move["user"], self.platform.source_password(), move["port"], move["sslmode"]
         )
-        database, domain = next(iter(state.databases.values())), self.settings.pools.split(".", 2)[2:]
-        login = replace(login, address=state.address, probe_role=move.get("probe_role", ""))
-        source = locate(scope, login, move["hosts"], database, *domain)
+        return replace(login, address=state.address, probe_role=move.get("probe_role", ""))
+
+    @property
+    def domain(self) -> str:
+        """The domain of the cluster's Services, such as svc.cluster.local."""
+        return "".join(self.settings.pools.split(".", 2)[2:])
+
+    def locate(self, scope: Scope, state: State) -> tuple[Source, State]:
+        """Find the source's primary, and record its address for the pooler pods."""
+        database = next(iter(state.databases.values()))
+        source = locate(scope, self.login(state), self.config["hosts"], database, self.domain)
         return source, state if source.address == state.address else self.save(
             replace(state, address=source.address)
         )

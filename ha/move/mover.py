@@ -7,10 +7,12 @@ import threading
 import time
 from typing import Any
 
+from ha.move import several_primaries
 from ha.move import state as states
 from ha.move.commands import run_command, switch_if_declared
 from ha.move.context import ERRORS, STEP_S, Context
 from ha.move.scope import MoveError, Scope, brief
+from ha.move.source import SeveralPrimaries
 from ha.move.steps import run_step
 
 __all__ = ["Mover"]
@@ -18,6 +20,8 @@ __all__ = ["Mover"]
 log = logging.getLogger("ha.move")
 IDLE_S, WATCH_S, CHECK_S = 0.5, 2.0, 5.0
 """The pause between two steps: on a standby, while there is a copy, and otherwise."""
+SPLIT_S = 60.0
+"""The rows of several primaries are compared this often."""
 
 
 class Mover:
@@ -37,6 +41,9 @@ class Mover:
                 with Scope(STEP_S, shares=True) as scope:
                     before = self._move.load()
                     self._move.memory.blockers = run_step(self._move, scope)
+            except SeveralPrimaries as error:
+                self._move.memory.blockers = self._describe_split(error)
+                return WATCH_S
             except ERRORS as error:
                 if [brief(error)] != self._move.memory.blockers:
                     log.warning("move: %s", brief(error))
@@ -46,6 +53,14 @@ class Mover:
             if self._move.state != before:
                 return 0.0
             return WATCH_S if self._move.memory.replica or self._move.memory.final_comparison else CHECK_S
+
+    def _describe_split(self, error: SeveralPrimaries) -> list[str]:
+        memory, state = self._move.memory, self._move.state
+        if state and time.monotonic() - memory.split_at > SPLIT_S:
+            memory.split = several_primaries.describe(error.primaries, list(state.databases.values()))
+            memory.split_at = time.monotonic()
+            log.error("move: %s", "; ".join(memory.split))
+        return memory.split
 
     def route(self) -> dict[str, Any] | None:
         """Return the route for the pooler pods, or None if they should keep the one that they have."""
@@ -83,6 +98,7 @@ class Mover:
             "tables": sum(len(one.tables) for one in replica.databases) if replica else 0,
             "differences": replica and replica.differences,
             "ready": self._is_ready(),
+            "needs_restart": memory.needs_restart,
             "tried": self._move.has_passed_trial,
             "pause_s": memory.trial.seconds if memory.trial and self._move.pauses else None,
             "paused_s": None if (since := memory.paused_at) is None else round(time.monotonic() - since),
@@ -111,6 +127,8 @@ class Mover:
 
     def _step(self) -> str:
         replica, comparison = self._move.memory.replica, self._move.memory.final_comparison
+        if self._move.state and self._move.state.failover_off_until:
+            return "the source's failover is off, until every instance has recovered from the restart"
         if comparison and comparison.is_running:
             return "comparing the rows as of the switch"
         return replica.step if replica and replica.is_busy else self._move.memory.step
@@ -128,7 +146,7 @@ class Mover:
         ]
 
     def command(self, action: str, *, disconnect: bool = False, copies: bool = True) -> str:
-        """Run `switch`, `reopen`, `stop`, `start` or `compare`, and return the message. Raises one of ERRORS."""
+        """Run an action of `ha move`, and return the message. Raises one of ERRORS."""
         memory = self._move.memory
         # A pause keeps the lock until it has ended.
         if action in ("switch", "compare") and memory.paused_at is not None:

@@ -26,6 +26,7 @@ __all__ = [
     "OLDEST",
     "OLDEST_WITH_PAUSE",
     "VALUE_FORMATS",
+    "SeveralPrimaries",
     "Source",
     "create_owner",
     "create_reader",
@@ -34,6 +35,7 @@ __all__ = [
     "locate",
     "publish",
     "remove_objects",
+    "servers",
 ]
 
 LOGIN_S = 5
@@ -141,8 +143,17 @@ def for_program(dsn: str) -> str:
     return make_dsn(dsn, connect_timeout=PROGRAM_LOGIN_S)
 
 
-def locate(scope: Scope, login: Source, hosts: Sequence[str], database: str, domain: str = "") -> Source:
-    """Return the only primary among all addresses of these hosts. Raises MoveError.
+class SeveralPrimaries(MoveError):
+    """The source has more than one primary."""
+
+    def __init__(self, primaries: Sequence[Source]) -> None:
+        addresses = ", ".join(one.address for one in primaries)
+        super().__init__(f"the source has several primaries ({addresses}); restart none, and see `ha move`")
+        self.primaries = primaries
+
+
+def servers(login: Source, hosts: Sequence[str], domain: str = "") -> list[Source]:
+    """Return the login at each address of these hosts. Raises MoveError.
 
     While no name resolves, `login.address` is tried, so that a DNS failure cannot keep a closed source from reopening.
     `domain` is that of the cluster's Services, such as svc.cluster.local.
@@ -152,26 +163,28 @@ def locate(scope: Scope, login: Source, hosts: Sequence[str], database: str, dom
         candidates = {login.address: hosts[0]}
     if not candidates:
         raise MoveError("no host in move.from has an address; check the names")
+    return [replace(login, host=host, address=address) for address, host in sorted(candidates.items())]
 
-    def identify(address: str) -> Source | str:
-        candidate = replace(login, host=candidates[address], address=address)
+
+def locate(scope: Scope, login: Source, hosts: Sequence[str], database: str, domain: str = "") -> Source:
+    """Return the only primary among `servers`. Raises MoveError."""
+    candidates = servers(login, hosts, domain)
+
+    def identify(candidate: Source) -> Source | str:
         try:
             session = candidate.admin(scope, database)
             [(major, is_superuser, timeline)] = session.rows(IDENTIFY)
         except psycopg2.Error as error:
             return brief(error)
         if timeline is None:
-            return f"{address} is a standby"
+            return f"{candidate.address} is a standby"
         return replace(candidate, major=major, is_superuser=is_superuser, timeline=timeline)
 
     with ThreadPoolExecutor(len(candidates)) as threads:
-        answers = list(threads.map(identify, sorted(candidates)))
+        answers = list(threads.map(identify, candidates))
     primaries = [one for one in answers if isinstance(one, Source)]
     if len(primaries) > 1:
-        addresses = ", ".join(one.address for one in primaries)
-        raise MoveError(
-            f"move.from leads to several primaries ({addresses}); stop all but one, or name only one"
-        )
+        raise SeveralPrimaries(primaries)
     if not primaries:
         raise MoveError(f"the source has no reachable primary: {'; '.join(map(str, answers))}")
     return primaries[0]

@@ -26,7 +26,7 @@ Phase = Literal[
     "stopping",
     "stopped",
 ]
-Step = Literal["claim", "check", "follow", "discard", "go back", "reopen", "finish", "wait"]
+Step = Literal["claim", "check", "follow", "discard", "resume", "go back", "reopen", "finish", "wait"]
 GUARD_S = 24 * 3600.0
 TABLE = """
 CREATE TABLE IF NOT EXISTS kube_flask.move (one boolean PRIMARY KEY DEFAULT true CHECK (one), state jsonb NOT NULL)
@@ -63,6 +63,10 @@ class State:
     switched_at: float = 0.0
     timeline: str = ""
     """The source's timeline at the switch, or when it was last seen after that."""
+    failover_off_until: float = 0.0
+    """Unless this is 0, `ha move restart` may have turned the source's failover off. It stays off until this time."""
+    altered: Sequence[str] = field(default_factory=list)
+    """The parameters that `ha move restart` has set on the source."""
     failed_pause: str = ""
     """Why the last pause failed. While this is set, `move.switch` begins no other one."""
     schemas: Mapping[str, str] = field(default_factory=dict)
@@ -116,6 +120,8 @@ def next_step(state: State | None, databases: Mapping[str, str], lineage: str, *
         return "claim"
     if is_restored(state, lineage):
         return "wait"
+    if state.failover_off_until:
+        return "resume"
     if state.is_finished and state.databases != databases and not state.has_switched(databases):
         return "claim"
     if state.phase in ("switched", "reopening"):

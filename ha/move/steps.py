@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from ha.base.process import back_off_s
 from ha.databases.declared import Declared
-from ha.move import facts, source_fence, stand_in, trial, way_back
+from ha.move import facts, source_fence, source_restart, stand_in, trial, way_back
 from ha.move import state as states
 from ha.move.checks import findings, is_same_locale
 from ha.move.context import RESTORED, STEP_S, Context, Memory
@@ -42,6 +42,7 @@ def run_step(move: Context, scope: Scope) -> list[str]:
         "check": _check,
         "follow": _follow,
         "discard": _discard,
+        "resume": source_restart.resume_failover,
         "go back": _go_back,
         "reopen": reopen,
         "finish": _finish,
@@ -91,9 +92,10 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
     seen = facts.collect(
         scope, source, move.target, state.databases, owners, logins, volume, pauses=move.pauses
     )
+    seen, found = source_restart.assess(move, scope, state, seen)
     missing = sorted(set(owners.values()) - seen.roles.keys()) if move.config.get("create_owner") else []
     is_waived = move.config.get("allow_unlimited_slot", False)
-    found = findings(seen, declared, logins, allow_unlimited_slot=is_waived, creates_owner=bool(missing))
+    found += findings(seen, declared, logins, allow_unlimited_slot=is_waived, creates_owner=bool(missing))
     memory.notes = [one.text for one in found if not one.blocks]
     if (blockers := [one.text for one in found if one.blocks]) or time.monotonic() < memory.retry_at:
         return blockers
@@ -189,6 +191,7 @@ def _discard(move: Context, scope: Scope, state: State) -> list[str]:
             move.target.drop_roles(scope, state.name, ())
             state = move.save(replace(state, is_loaded=False), open_roles=is_stopping)
     if is_stopping:
+        state = source_restart.reset_parameters(move, scope, state)
         move.save(replace(state, phase="stopped"), open_roles=True)
     return []
 
@@ -241,6 +244,7 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
     blockers = _guard_source(move, scope, source, state)
     if state.is_published:
         remove_objects(scope, source, state.databases)
+    state = source_restart.reset_parameters(move, scope, state)
     if (cleaned := replace(state, is_published=False, timeline=source.timeline)) != state:
         move.save(cleaned)
     return blockers
