@@ -19,7 +19,8 @@ from ha.base.settings import Settings
 from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.cloning.private_server import is_ready, private_server
 from ha.postgres.server import NO_JOBS
-from ha.postgres.sessions.platform_sessions import options
+from ha.postgres.sessions.platform_sessions import AGENT, options
+from ha.postgres.version import major_of
 
 __all__ = ["STOP_S", "Connect", "important", "recovered_server"]
 
@@ -36,6 +37,14 @@ STOP_S = 600.0
 LAST_LINES = 5
 ALONE = {"synchronous_standby_names": "", **NO_JOBS}
 """Wait for no standby, and start no subscription or pg_cron job."""
+TOLERANT = {
+    "allow_in_place_tablespaces": "on",
+    # A VACUUM against wraparound starts even without autovacuum, and does not give up its lock.
+    **{"autovacuum": "off", "autovacuum_freeze_max_age": "2000000000"},
+    "autovacuum_multixact_freeze_max_age": "2000000000",
+}
+MAX_ORIGINS = "4096"
+"""Each subscription has a replication origin. The replay must hold them all, and pg_control does not say how many."""
 
 Connect = Callable[[str], psycopg2.extensions.connection]
 """Opens a superuser session in one of the copy's databases."""
@@ -53,7 +62,10 @@ def recovered_server(
 
     Raises CommandFailed, and Abandoned if `unwanted` returns a reason.
     """
-    with private_server(settings, data, {**ALONE, **recovery}, beat) as server:
+    origins = "max_active_replication_origins" if (major_of(data) or 0) >= 18 else "max_replication_slots"
+    parameters = {**ALONE, **TOLERANT, origins: MAX_ORIGINS, **recovery}
+    parameters["ident_file"] = str(settings.run / "pg_ident.conf")
+    with private_server(settings, data, parameters, beat) as server:
         logged_at = time.monotonic()
         while not is_ready(data):
             beat()
@@ -71,14 +83,21 @@ def recovered_server(
 
 
 def _connect(folder: Path, port: int, dbname: str) -> psycopg2.extensions.connection:
-    connection = psycopg2.connect(
+    log_in = partial(
+        psycopg2.connect,
         host=str(folder),
         port=port,
-        user="postgres",
         dbname=dbname,
         connect_timeout=LOGIN_S,
         options=options(),
     )
+    connection: psycopg2.extensions.connection
+    try:
+        connection = log_in(user="postgres")
+    except psycopg2.OperationalError as error:
+        if "is not permitted to log in" not in str(error):
+            raise
+        connection = log_in(user=AGENT)
     connection.autocommit = True
     return connection
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 import json
 import logging
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -24,7 +24,9 @@ from ha.backup.lineage import mint
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.recovered_server import Connect, recovered_server
 from ha.backup.recovery_target import RecoveryPoint, parse_point
+from ha.backup.replayed_tablespaces import ReplayedTablespaces, remove_stale_links
 from ha.backup.succession import CURRENT, NONE, current, installation_of, newer_data_warning
+from ha.base.atomic_file import sync_folder
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.databases.platform_tables import ARCHIVE, LINEAGES, OWN_LINEAGE
@@ -32,7 +34,7 @@ from ha.postgres.cloning.clone import run_copy
 from ha.postgres.cloning.private_server import prepare_recovery
 from ha.postgres.config.alter_system import AlterSystem, read_table, standby_floor
 from ha.postgres.config.files import render_config
-from ha.postgres.data_directory import Volume
+from ha.postgres.data_directory import Volume, new_tablespace_home
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.sessions.platform_sessions import HOME
 from ha.postgres.version import activate, why_unsupported
@@ -140,6 +142,22 @@ def detach(data: Path, connect: Connect, lineage: str, origin: str, owner: str) 
         # Take the ALTER SYSTEM settings from the agents' table of parameters, which was replayed with the data.
         # postgresql.auto.conf is only as recent as the backup.
         AlterSystem(data, connect).follow(read_table(session))
+
+
+@contextmanager
+def _without_alter_system(data: Path) -> Iterator[None]:
+    """Hide postgresql.auto.conf from a PostgreSQL that starts in this block.
+
+    Its settings were meant for the source's pod. They may need its memory or its files, or end the recovery early.
+    """
+    auto, hidden = data / "postgresql.auto.conf", data / "postgresql.auto.conf.hidden"
+    auto.touch(mode=0o600)
+    auto.rename(hidden)
+    try:
+        yield
+    finally:
+        hidden.rename(auto)
+        sync_folder(data)
 
 
 class Restoring:
@@ -250,6 +268,8 @@ class Restoring:
         log.info("decision restore %s of %s", backup.label, stanza.lineage)
         volume.incoming.mkdir(mode=0o700)
         command = self.tool.restore(stanza.lineage, backup.label, volume.incoming)
+        # This pod may lack the backup's tablespace locations, or older data may still use them.
+        command.append(f"--tablespace-map-all={new_tablespace_home(volume.spaces)}")
         run_copy(command, beat=self._beat, unwanted=self._unwanted)
 
     def _replay(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
@@ -260,35 +280,40 @@ class Restoring:
         data = self._volume.incoming
         prepare_recovery(self._settings, data, "recovery.signal")
         limits = standby_floor(data)
-        while True:
-            render_config(self._settings, limits)
-            try:
-                return self._finish(stanza, wanted, timeline)
-            except CommandFailed:
-                # The source may have raised limits such as max_connections after the backup. The replay has written the
-                # new values to pg_control, so retry with those.
-                if (wider := widest(limits, standby_floor(data))) == limits:
-                    raise
-            log.info(
-                "the source raised its limits after the backup, so the replay continues with those limits"
-            )
-            limits = wider
+        with closing(ReplayedTablespaces(self._volume)) as tablespaces:
+            while True:
+                render_config(self._settings, limits)
+                try:
+                    owners = self._finish(stanza, wanted, timeline)
+                except CommandFailed as error:
+                    # The source may have raised limits such as max_connections after the backup. The replay has written
+                    # the new values to pg_control, so retry with those.
+                    before, limits = limits, widest(limits, standby_floor(data))
+                    if not tablespaces.provide(error.output) and limits == before:
+                        raise
+                    log.info(
+                        "the source raised its limits or created a tablespace, so the replay continues with that"
+                    )
+                else:
+                    tablespaces.make_permanent()
+                    return owners
 
     def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
         """Attempt the replay once, with the limits (such as max_connections) that are configured now."""
         data = self._volume.incoming
         fetch = self.tool.fetch(stanza.lineage, data)
         recovery = recovery_options(fetch, wanted, timeline)
-        with recovered_server(self._settings, data, recovery, self._beat, self._unwanted) as (
-            folder,
-            connect,
-        ):
+        with ExitStack() as running:
+            with _without_alter_system(data):
+                server = recovered_server(self._settings, data, recovery, self._beat, self._unwanted)
+                folder, connect = running.enter_context(server)
             with closing(connect(HOME)) as session, session.cursor() as cursor:
                 cursor.execute(LINEAGES)
                 known = {lineage: owner for lineage, owner, _ in cursor.fetchall()}
             lineage = mint(datetime.now(UTC), known)
             owner = self._installation.now.id if self._installation else ""
             detach(data, connect, lineage, f"{stanza.lineage} at {wanted}", owner)
+            remove_stale_links(data, connect)
             if str(wanted) == "latest" and self._ends_early(stanza, connect):
                 log.error("the archive of %s has a hole: later changes cannot be restored", stanza.lineage)
             self._look(folder, connect)

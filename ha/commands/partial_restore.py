@@ -31,6 +31,7 @@ from ha.backup.recovered_server import Connect
 from ha.backup.recovery_target import parse_point
 from ha.backup.report import backup_status
 from ha.backup.restore_from_backup import RecoveryTarget, Restoring
+from ha.backup.scratch_copy import unblock
 from ha.base.pod_guard import EntryPoint, Kind, WrongPod, this_pod
 from ha.base.settings import Settings, SettingsError
 from ha.commands.backup import reader
@@ -80,7 +81,8 @@ def _export(settings: Settings, request: Request) -> None:
     # Act as the first instance, because rendering the configuration needs an instance name.
     here = replace(settings, me=settings.members[0].name)
 
-    def dump(folder: Path, _: Connect) -> None:
+    def dump(folder: Path, connect: Connect) -> None:
+        unblock(connect)
         shown = replace(request, at=parse_point(request.at).spoken)
         export(Sessions(Loader(folder, here.port, request.role)), shown, sys.stdout.buffer)
 

@@ -19,6 +19,7 @@ from ha.backup.pgbackrest import SESSION, failed
 from ha.backup.recovered_server import Connect
 from ha.backup.report import backup_status
 from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable
+from ha.backup.scratch_copy import unblock
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.commands.status import collect, primary_among
@@ -53,6 +54,7 @@ class RestoreTest:
     def check(self, folder: Path, connect: Connect) -> None:
         """Read every table and index. Raises CommandFailed when one is damaged, and psycopg2.Error."""
         log.info("checking every table and index with pg_amcheck")
+        unblock(connect)
         _secure_amcheck(connect)
         where = ["--host", str(folder), "--port", str(self._settings.port), "--username", "postgres"]
         command = ["pg_amcheck", *where, "--all", "--install-missing", "--heapallindexed"]

@@ -34,6 +34,20 @@ FROM pg_database WHERE datname = %(name)s AND (datconnlimit <> -1 OR datistempla
 """
 """The statements that open a restored database to the roles that could enter the original."""
 EVENT_TRIGGERS = "SELECT format('ALTER EVENT TRIGGER %I DISABLE', evtname) FROM pg_event_trigger"
+TEMPORARY_SCHEMAS = (
+    "SELECT format('DROP SCHEMA %I CASCADE', nspname) FROM pg_namespace WHERE nspname ^@ 'pg_temp_'"
+)
+"""The temporary tables of the source's sessions are still in the catalog, and may inherit from the wanted table."""
+FORGET_PARAMETERS = """
+UPDATE pg_db_role_setting SET setconfig = (
+    SELECT array_agg(one) FROM unnest(setconfig) one WHERE one ~ '^(search_path=|[^=]*[.])') WHERE setrole = 0
+"""
+"""Removes PostgreSQL's own parameters from ALTER DATABASE SET and ALTER ROLE ALL SET, except the search path.
+
+The temporary role may not override some of them, such as a library to preload that no longer exists.
+"""
+INVALID = -2
+"""The datconnlimit of a database whose DROP DATABASE has not finished."""
 LIST_S = 3600
 
 
@@ -63,8 +77,13 @@ def export(sessions: Sessions, request: Request, out: IO[bytes]) -> None:
 
 def _describe(sessions: Sessions, request: Request) -> Manifest:
     with sessions.admin() as home:
-        if not home.rows("SELECT FROM pg_database WHERE datname = %s", (request.database,)):
+        limits = home.column("SELECT datconnlimit FROM pg_database WHERE datname = %s", (request.database,))
+        if not limits:
             raise Refused(f"there was no database {request.database!r} at {request.at}")
+        if limits == [INVALID]:
+            raise Refused(
+                f"DROP DATABASE had begun to delete {request.database!r} at {request.at}; choose an earlier time"
+            )
         access = home.column(ACCESS, {"name": request.database})
         sessions.loader.create(home, LOAD_S)
         home.run("ALTER ROLE {} BYPASSRLS", request.role)
@@ -72,9 +91,10 @@ def _describe(sessions: Sessions, request: Request) -> Manifest:
         home.run("GRANT CONNECT ON DATABASE {} TO {}", request.database, request.role)
     with sessions.admin(request.database) as inside:
         inside.run_generated(EVENT_TRIGGERS)
-        if request.table:
-            return isolate_table(sessions, inside, request)
-        return describe_database(inside, request, access)
+        inside.run_generated(TEMPORARY_SCHEMAS)
+        database = None if request.table else describe_database(inside, request, access)
+        inside.rows(FORGET_PARAMETERS)
+        return database or isolate_table(sessions, inside, request)
 
 
 def _admit(sessions: Sessions) -> None:

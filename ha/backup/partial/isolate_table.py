@@ -143,6 +143,13 @@ def isolate_table(sessions: Sessions, inside: Session, request: Request) -> Mani
     [(owner, schema, origin, is_unlogged, size)] = inside.rows(FACTS, values)
     if is_unlogged:
         raise Refused(f"{request.table!r} was an unlogged table, whose rows are in no backup")
+    if schema == request.new_name:
+        raise Refused(
+            f"the table was in the schema {schema!r} at {request.at}; choose another name with --as"
+        )
+    if inside.rows("SELECT FROM pg_namespace WHERE nspname = %s", (request.new_name,)):
+        # The live database no longer has this schema, which may have been an earlier copy.
+        inside.run("ALTER SCHEMA {} RENAME TO {}", request.new_name, f"{request.role}.former")
     # These name the tables as they were before the move.
     names = dict(zip(values["tree"], inside.column(NAMES, values), strict=True))
     keys, moves = inside.rows(FOREIGN_KEYS, values), inside.rows(MOVES, values)
