@@ -250,9 +250,9 @@ def _back_from_remove(run: Commands) -> Iterator[Part]:
 
 def _back_from_switch(run: Commands) -> Iterator[Part]:
     delivery = run.delivery
-    yield "The old database serves again. After the switch, the first command copies the later writes back."
-    yield [
-        run.ha_move("reopen"),
+    yield "The old database serves again. After the switch, `ha move reopen` copies the later writes back."
+    reopen = [_save_secrets(run), run.ha_move("reopen")]
+    deliver = [
         *run.edit("--undo", delivery.settings_edits(2), delivery.chart_edits(2)),
         run.synth(1),
         *(
@@ -266,7 +266,10 @@ def _back_from_switch(run: Commands) -> Iterator[Part]:
         run.rollout(_old_pgpool(run)),
     ]
     if _new_names(run):
-        yield "Now give the application its old user and database again."
+        # The old pgpool does not know the new user.
+        yield from (reopen, "Now give the application its old user and database again.", deliver)
+    else:
+        yield reopen + deliver
 
 
 def _back_from_add(run: Commands) -> Iterator[Part]:
