@@ -105,12 +105,12 @@ class Pause:
                 raise MoveError(
                     f"the copy took over {self._limit_s:.0f} s, far longer than the trial; `ha move start` repeats that"
                 )
+        lock.renew()
         if job.error:
             raise MoveError(job.error)
 
     def _close_source(self, lock: WriteLock) -> None:
         move, copy, scope = self._move, self._copy, self._scope
-        lock.renew()
         scope.limit(END_S)
         # The locks exist on one server only, and a promoted standby may have taken writes.
         source, _ = move.locate(scope, self._state)

@@ -174,7 +174,8 @@ def _discard(move: Context, scope: Scope, state: State) -> list[str]:
     """Remove a copy from both sides. The source comes first, and the target also if the source is unreachable."""
     is_stopping = state.phase == "stopping"
     if state.phase in ("copying", "following"):
-        move.memory.restarted_because = move.memory.restarted_because or "the primary has changed"
+        if not move.pauses:
+            move.memory.restarted_because = move.memory.restarted_because or "the primary has changed"
         state = replace(state, phase="checking")
     # This write fails on a former primary, which must not remove what its successor has created.
     move.save(state)

@@ -40,6 +40,15 @@ def test_waiting_lasts_until_a_switch_that_the_primary_has_not_read_yet(run):
     assert (code, out.split()[1]) == (0, "switched:")
 
 
+def test_waiting_shows_a_pause_and_fails_when_it_is_given_up(run):
+    tried = {"phase": "checking", "ready": True, "pause_s": 41.2}
+    assert "pause     the applications will wait for about 42 s" in run(tried)[1]
+    copying = {"phase": "switching", "step": "copying rows", "pause_s": 41.2, "paused_s": 7}
+    code, out, err = run(copying, tried | {"failed_pause": "no space"}, switches=True)
+    assert "switching copying rows (the pause takes about 42 s)" in err
+    assert (code, "no space" in out, out.splitlines()[-1]) == (1, True, "next      ha move switch")
+
+
 def test_waiting_ends_when_the_move_stays_blocked_and_names_are_escaped(run, monkeypatch):
     monkeypatch.setattr(command, "BLOCKED_S", -1)
     code, out, _ = run({"blockers": ["a\x1b[2J\nnext has no key"]})

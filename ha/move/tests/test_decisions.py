@@ -115,6 +115,26 @@ def test_each_trap_gives_one_finding(changes, text, blocks):
     assert (text in found.text, found.blocks) == (True, blocks)
 
 
+@pytest.mark.parametrize(
+    ("changes", "text"),
+    [
+        ({"major": 11, "wal_level": "replica", "limits_slots": False, "free_slots": 0}, ""),
+        ({"synchronous_standby_names": "*", "target_workers": 0}, ""),
+        ({"major": 10}, "needs 11 to 17"),
+        ({"sees_sessions": False}, "pg_signal_backend"),
+        ({"databases": {"shop": DatabaseFacts(size=1 << 40)}}, "kube-flask grow"),
+    ],
+)
+def test_a_pause_needs_nothing_that_only_replication_needs(changes, text):
+    found = findings(replace(FACTS, pauses=True, **changes), DECLARED, ["shop"])
+    assert [text in one.text for one in found] == ([True] if text else [])
+
+
+@pytest.mark.parametrize(("hold", "hold_s", "sent"), [(True, 600, 600), (True, 0, None), (False, 600, None)])
+def test_only_the_hold_of_a_pause_has_its_own_limit(hold, hold_s, sent):
+    assert route(STATE, "a", 5432, hold=hold, hold_s=hold_s).get("hold_s") == sent
+
+
 def test_another_spelling_of_the_locale_is_no_finding():
     assert (
         findings(replace(FACTS, databases={"shop": DatabaseFacts(locale="en_US.utf8")}), DECLARED, ["shop"])
