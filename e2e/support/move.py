@@ -75,7 +75,7 @@ class Migration:
         return self.kubectl(f"--namespace={WEB}", *arguments)
 
     def deploy_source(self) -> None:
-        """Start the source with the manual's chart values and the application's data, and the application on it."""
+        """Start the source with the manual's parameters and the application's data, and the application on it."""
         tags = builder.loaded_tags(self.settings)
         image = _source_image(self.settings, f"kube-flask/postgres:{tags['postgres']}")
         text = (CLIENTS / "bitnami.yaml").read_text().replace("namespace: web", f"namespace: {WEB}")
@@ -91,12 +91,15 @@ class Migration:
         )
         # Without a request, the source gets almost no CPU on a busy node.
         chart[-1]["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "200m"}}
-        values = yaml.safe_load(PAGE[PREPARE][0].text)["postgresql"]
-        probe = values["customReadinessProbe"] | {"periodSeconds": 1}
+        probe = {
+            "exec": {"command": ["pg_isready", "--host=127.0.0.1"]},
+            "periodSeconds": 1,
+            "timeoutSeconds": 5,
+        }
         chart[-1]["spec"]["containers"][0]["readinessProbe"] = probe
         self._apply(chart)
         self.there("wait", "--for=condition=Ready", f"pod/{OLD}", "--timeout=50s")
-        lines = (line.split(" = ") for line in values["extendedConf"].splitlines())
+        lines = (line.split(" = ") for line in PAGE[PREPARE][0].text.splitlines())
         parameters = [f"ALTER SYSTEM SET {name} = '{value}'" for name, value in lines]
         self.source_sql(*parameters, "SELECT pg_reload_conf()", REPORTER)
         self.source_sql("CREATE EXTENSION pg_trgm")

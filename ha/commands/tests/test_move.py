@@ -49,6 +49,13 @@ def test_waiting_shows_a_pause_and_fails_when_it_is_given_up(run):
     assert (code, "no space" in out, out.splitlines()[-1]) == (1, True, "next      ha move switch")
 
 
+@pytest.mark.parametrize(("switches", "expected"), [(False, 0), (True, 1)])
+def test_waiting_ends_after_the_trial_if_the_source_needs_its_restart(run, switches, expected):
+    code, out, _ = run({"needs_restart": True}, {"needs_restart": True, "tried": True}, switches=switches)
+    assert code == expected
+    assert out.splitlines()[-1].startswith("next      ha move restart")
+
+
 def test_waiting_ends_when_the_move_stays_blocked_and_names_are_escaped(run, monkeypatch):
     monkeypatch.setattr(command, "BLOCKED_S", -1)
     code, out, _ = run({"blockers": ["a\x1b[2J\nnext has no key"]})

@@ -1,0 +1,54 @@
+"""When a source with repmgr may be restarted. e2e/bitnami restarts real ones."""
+
+from dataclasses import replace
+
+import pytest
+
+from ha.move.repmgr import Cluster, Instance, Node, problems
+from ha.move.source_restart import settling_s
+from ha.move.state import State, next_step
+
+PRIMARY, STANDBY = Instance("pg-0", is_primary=True, is_streaming=False), Instance("pg-1")
+NODES = [Node("pg-0", 1000, is_primary=True), Node("pg-1", 1001)]
+
+
+@pytest.mark.parametrize(
+    ("instances", "nodes", "expected"),
+    [
+        ([PRIMARY, STANDBY], NODES, ""),
+        ([PRIMARY], NODES[:1], ""),
+        ([PRIMARY], NODES, "WHERE node_id = 1001"),
+        ([PRIMARY, replace(STANDBY, pid=None)], NODES, "pg-1 or its repmgrd does not answer"),
+        ([PRIMARY, replace(STANDBY, is_streaming=False)], NODES, "pg-1 does not replicate"),
+        ([PRIMARY, replace(STANDBY, is_primary=True)], NODES, "runs pg-0 and pg-1 as primary"),
+        ([PRIMARY], [Node("pg-0", 1000)], "its repmgr lists no instance"),
+        ([], [], "runs no instance as primary"),
+    ],
+)
+def test_only_a_whole_cluster_with_one_primary_is_healthy(instances, nodes, expected):
+    found = list(problems(Cluster(instances, nodes)))
+    assert [expected in one for one in found] == [True] * bool(expected)
+
+
+@pytest.mark.parametrize(
+    ("instances", "expected"),
+    [
+        ([PRIMARY, STANDBY], True),
+        ([replace(PRIMARY, pid=812), STANDBY], False),
+        ([STANDBY], False),
+        ([], False),
+    ],
+)
+def test_a_server_that_a_service_manager_watches_is_not_restarted(instances, expected):
+    assert Cluster(instances, NODES).outlives_postgres == expected
+
+
+@pytest.mark.parametrize(("down_s", "expected"), [(0, 0), (3, 0), (10, 90), (240, 90)])
+def test_failover_stays_off_until_dns_has_recovered_from_a_slow_restart(down_s, expected):
+    assert settling_s(down_s) == expected
+
+
+@pytest.mark.parametrize("phase", ["checking", "stopping"])
+def test_any_primary_turns_failover_on_again_before_it_does_anything_else(phase):
+    state = State("move", {"shop": "shop"}, phase, failover_off_until=1.0)
+    assert next_step(state, state.databases, "", has_copy=False) == "resume"
