@@ -131,6 +131,11 @@ ELSEWHERE = (
             "7. Clean up": "follow(CLEAN_UP)",
         },
     ),
+    Elsewhere(
+        "ha/move/tests/test_way_back.py",
+        "docs/how-to/move.md",
+        {"If the schema or large objects…": "sections(PAGE)[WITH_A_DUMP]"},
+    ),
 )
 
 LEFT_OUT = {

@@ -1,10 +1,14 @@
 """`ha move reopen` returns to the source with every acknowledged write, and never opens both sides."""
 
+import os
+import subprocess
 from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
+from e2e.clients.page import sections
 from ha.commands.move import report
 from ha.move.scope import MoveError
 from ha.move.tests.servers import refusal, until
@@ -23,6 +27,8 @@ from ha.tests.local_postgres import rows
 
 pytestmark = pytest.mark.full
 
+PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "move.md"
+WITH_A_DUMP = "If the schema or large objects have changed"
 LATER = f"""
 UPDATE kinds SET name = E'\\\\.\\n', r = random() WHERE id < 9;
 DELETE FROM keyless; INSERT INTO parts VALUES (2, now());
@@ -129,6 +135,23 @@ def test_new_large_objects_are_not_left_behind_unless_asked(switched):
     assert "large objects of shop have changed" in reopen(switched)["failed_reopen"]
     assert reopen(switched, copies=False)["phase"] == "reopened"
     assert (open_sides(switched), ids(switched.source), ids(switched.target)) == ((True, False), {1}, {1, 2})
+
+
+def test_the_manuals_dump_brings_back_a_changed_schema(switched, tmp_path):
+    source, target = switched.source, switched.target
+    application(target, "ALTER TABLE ledger ADD file oid DEFAULT lo_from_bytea(0, 'a')")
+    [block] = sections(PAGE)[WITH_A_DUMP]
+    first, rest = block.text.replace("kubectl -n kube-flask exec postgres-0 -- ", "").split(" &&\n", 1)
+    assert first == "ha move reopen --without-copy"
+    reopen(switched, copies=False)
+    variables = {"PGHOST": str(target.folder), "PGPORT": str(target.port), "PGUSER": "postgres"}
+    variables["SOURCE"] = f"host={source.folder} port={source.port}"
+    with closing(source.log_in()):
+        subprocess.run(["bash", "-c", rest], cwd=tmp_path, env=os.environ | variables, check=True)
+    application(source, "INSERT INTO ledger DEFAULT VALUES")
+    files = application(source, "SELECT id, encode(lo_get(file), 'escape') FROM ledger ORDER BY 1")
+    assert files == [(1, "a"), (2, "a"), (3, "a")]
+    assert source.sql("SELECT id FROM ledger", "shop_before") == [(1,)]
 
 
 def test_a_users_function_gets_no_rights_from_the_copy(move):
