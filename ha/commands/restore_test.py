@@ -33,6 +33,8 @@ __all__ = ["main"]
 
 log = logging.getLogger("ha.prove")
 LIMIT_S = 10.0
+REPORT_S, POLL_S = 120.0, 2.0
+"""How long the result waits for a primary. A test of hours must not count as failed because of a failover."""
 CHECK_S = 24 * 3600.0
 """How long pg_amcheck may do no I/O. It equals the deadline of the whole Job.
 
@@ -110,13 +112,21 @@ def main(settings: Settings) -> int:
         return _failed(failed(error))
     log.info("restore test of %s passed; its newest data was %d s old", lineage, proof.behind_s)
     order = {"lineage": lineage, "behind_s": proof.behind_s, "took_s": proof.took_s}
-    # A test can take hours, in which the primary may have changed.
-    primary = primary_among([dict(node) for node in collect(settings).nodes]) or primary
+    deadline = time.monotonic() + REPORT_S
+    while (why := _report(settings, order)) and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+    return _failed(f"the result was not reported: {why}") if why else 0
+
+
+def _report(settings: Settings, order: dict[str, object]) -> str:
+    """Send the result to the instance that is primary now, and return why that has failed, or ""."""
+    if (primary := primary_among([dict(node) for node in collect(settings).nodes])) is None:
+        return "no instance is primary"
     try:
         answer = call("POST", settings, settings.member(primary).host, "proven", LIMIT_S, order=order)
     except RequestError as error:
-        return _failed(f"the result was not reported to {primary} ({type(error).__name__})")
-    return 0 if answer.ok else _failed(f"the result was not reported to {primary}: {answer.text.strip()}")
+        return f"{primary} did not respond ({type(error).__name__})"
+    return "" if answer.ok else f"{primary}: {answer.text.strip()}"
 
 
 def _failed(why: str) -> int:
