@@ -11,9 +11,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from ha.backup.archive_position import ArchiveTerm
 from ha.backup.catalog import folders_among
-from ha.postgres.wal.wal_names import Segment, segment_of
+from ha.postgres.wal.wal_names import Ancestor, Segment, segment_of
 
-__all__ = ["ArchiveIndex"]
+__all__ = ["ArchiveIndex", "own_folders"]
 
 IN_TURN = 32
 """The most folders that one check lists besides the needed ones. An hourly check covers a year's WAL in three days."""
@@ -38,7 +38,8 @@ class ArchiveIndex:
 
         names: the entries of the archive's own folder. needed: the segments about which nothing may be assumed.
         """
-        folders = dict(sorted(_own_folders(names, self.term, up_to), key=lambda one: one[1].start))
+        own = own_folders(names, self.term.before, self.term.timeline, up_to)
+        folders = dict(sorted(own, key=lambda one: one[1].start))
         self._listed = {name: one for name, one in self._listed.items() if folders.get(name) == one[0]}
         chosen = self._choose(folders, needed)
         found = list_folders(chosen)
@@ -61,10 +62,12 @@ class ArchiveIndex:
         return list(dict.fromkeys([*oldest, *urgent, *[*unknown, *self._listed][:IN_TURN]]))
 
 
-def _own_folders(names: Iterable[str], term: ArchiveTerm, up_to: int) -> Iterator[tuple[str, range]]:
-    """Yield each folder that can have segments of this history, with their numbers."""
+def own_folders(
+    names: Iterable[str], before: Sequence[Ancestor], newest: int, up_to: int
+) -> Iterator[tuple[str, range]]:
+    """Yield each folder that can have segments of the timeline `newest` and its ancestors, with their numbers."""
     by_timeline, start = {}, 0
-    ends = [*((one.timeline, segment_of(one.until)) for one in term.before), (term.timeline, up_to + 1)]
+    ends = [*((one.timeline, segment_of(one.until)) for one in before), (newest, up_to + 1)]
     for timeline, end in ends:
         by_timeline[timeline], start = range(start, min(end, up_to + 1)), max(start, end)
     for name, timeline, stored in folders_among(names):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
@@ -15,6 +15,7 @@ from typing import Any
 from ha.backup.failure import failed
 from ha.backup.installation import Installation, Place, Standing
 from ha.backup.recovery_target import RecoveryPoint, shown
+from ha.backup.wal_runs import Stretch, runs
 from ha.postgres.wal.wal_names import (
     SEGMENTS_PER_LOG,
     Ancestor,
@@ -37,6 +38,7 @@ __all__ = [
     "folders_among",
     "is_of_other_data",
     "last_commit_in",
+    "last_needed",
     "newest_history",
     "reachable",
     "search_distances",
@@ -226,11 +228,13 @@ class Span:
     """A stretch of archived WAL without a gap, and the backups that lie within it, oldest first.
 
     `wal` lists its segments, and `ends` is the time of the last commit in them, or None if there is none.
+    Unless `is_listed`, some of its old folders were not listed, and may have gaps.
     """
 
     backups: tuple[Backup, ...]
-    wal: tuple[Segment, ...]
+    wal: Sequence[Segment]
     ends: datetime | None = None
+    is_listed: bool = True
 
     @property
     def begins(self) -> datetime:
@@ -243,46 +247,41 @@ class Span:
         return self.ends is not None and self.ends > self.begins
 
 
-def spans(stanza: Stanza, archived: Collection[Segment]) -> list[Span]:
+def spans(stanza: Stanza, listed: Sequence[Stretch], assumed: Sequence[Stretch] = ()) -> list[Span]:
     """Return the spans that can be restored with these segments, oldest first.
 
     Gaps arise when the repository is unreachable for so long that the volume has no space for more WAL.
     """
     made = sorted(stanza.backups, key=lambda each: each.ended)
-    found = [(tuple(each for each in made if _has_wal(run, each)), run) for run in _runs(archived)]
-    return [Span(backups, tuple(run)) for backups, run in found if backups]
+    found = [(tuple(each for each in made if _has_wal(run, each)), run) for run in runs([*listed, *assumed])]
+    return [
+        Span(backups, run, is_listed=not any(one.numbers.start in run.numbers for one in assumed))
+        for backups, run in found
+        if backups
+    ]
 
 
-def first_needed(stanza: Stanza, wanted: RecoveryPoint | None) -> int:
-    """Return the first segment that a restore of this target can need; 0 if that may be any.
+def first_needed(stanza: Stanza, wanted: RecoveryPoint) -> int:
+    """Return the first segment that a restore of `latest` or of a time can need; 0 if that may be any.
 
     A restore falls back to older backups if one is unusable, but not by more than FALLBACKS intact full ones.
     """
-    if wanted is None or wanted.name:
-        return 0
     full = (one for one in stanza.backups if one.full and not one.damaged)
     earlier = sorted(one.first for one in full if wanted.at is None or one.ended <= wanted.at.timestamp())
     return earlier[-FALLBACKS - 1] if len(earlier) > FALLBACKS else 0
+
+
+def last_needed(stanza: Stanza, wanted: RecoveryPoint) -> int | None:
+    """Return a segment before which a transaction has ended after the target time; None if that may be any."""
+    later = (one.last for one in stanza.backups if wanted.at and one.ended > wanted.at.timestamp())
+    # The primary commits several heartbeat transactions in each folder of segments.
+    return min((last + SEGMENTS_PER_LOG for last in later), default=None)
 
 
 def _has_wal(run: Sequence[Segment], backup: Backup) -> bool:
     """Return whether a run has the backup's WAL. An earlier timeline's segment of the same number does not."""
     is_within = run[0].number <= backup.first <= backup.last <= run[-1].number
     return is_within and run[backup.last - run[0].number].timeline >= backup.timeline
-
-
-def _runs(archived: Collection[Segment]) -> list[list[Segment]]:
-    """Group segments into runs without a gap.
-
-    Of two segments with the same number, the later timeline's is used, because it also has the WAL before the fork.
-    """
-    newest = {each.number: each for each in sorted(archived, key=lambda each: each.timeline)}
-    runs: list[list[Segment]] = []
-    for number in sorted(newest):
-        if not runs or runs[-1][-1].number < number - 1:
-            runs.append([])
-        runs[-1].append(newest[number])
-    return runs
 
 
 def reachable(of: Sequence[Span]) -> str:

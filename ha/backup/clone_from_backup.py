@@ -8,8 +8,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 
+from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, Span
-from ha.backup.pgbackrest import PgBackRest
 from ha.backup.recovery_target import parse_point
 from ha.backup.restore_from_backup import Unreachable
 from ha.postgres.cloning.clone import run_copy
@@ -26,7 +26,7 @@ def newest_intact(spans: Sequence[Span]) -> Backup | None:
 
 
 def copy_backup(
-    tool: PgBackRest,
+    tool: ArchiveReader,
     volume: Volume,
     lineage: str,
     beat: Callable[[], None],

@@ -2,50 +2,30 @@
 
 The commands are those of pgBackRest 2.55 (https://pgbackrest.org/command.html).
 
-A lineage is one continuous history of a cluster, and has its own stanza. A span is a stretch of archived WAL without a
-gap, together with the backups that lie within it.
+A lineage is one continuous history of a cluster, and has its own stanza.
 """
 
 from __future__ import annotations
 
 import json
-import re
-import shlex
 import threading
-import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import replace
-from datetime import UTC, datetime
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from ha.backup.catalog import (
     Backup,
-    Commit,
-    Span,
     Stanza,
     annotation_options,
-    archive_major,
-    choose,
-    committed,
-    first_needed,
     folders_among,
-    last_commit_in,
-    newest_history,
-    search_distances,
-    sound,
-    spans,
     stanza_of,
     stanzas,
-    target_timeline,
 )
 from ha.backup.failure import failed
 from ha.backup.installation import Installation
 from ha.backup.lineage import began
-from ha.backup.recovery_target import RecoveryPoint, shown
 from ha.backup.repository_config import FOLDER, MOUNTED, configuration, store_keys, with_current_credentials
 from ha.backup.succession import History
 from ha.backup.volume_space import SPACE_OBJECT, parsed
@@ -54,43 +34,41 @@ from ha.base.process import run
 from ha.base.settings import Settings, SettingsError
 from ha.postgres.cloning.clone import run_copy
 from ha.postgres.sessions.platform_sessions import options
-from ha.postgres.version import program
 from ha.postgres.wal.wal_names import (
     Ancestor,
     Segment,
     ancestors,
     history_name,
-    parse_lsn,
     segment_named,
 )
 
-__all__ = ["FOLDER_DIGITS", "SESSION", "PgBackRest", "Stored", "failed", "store_keys"]
+__all__ = [
+    "FOLDER_DIGITS",
+    "READERS",
+    "SECONDS",
+    "SESSION",
+    "PgBackRest",
+    "Stored",
+    "failed",
+    "store_keys",
+    "wal_name",
+]
 """The life-cycle test also runs earlier releases, and so imports `store_keys` from here."""
 
 FOLDER_DIGITS = 16
 """pgBackRest stores a segment in a folder that is named for this many first digits of the segment's name."""
 SECONDS = 120
-"""The timeout of every command but backups and restores; pgBackRest gives up by itself before that."""
+"""The timeout of every command that neither copies nor deletes backups; pgBackRest gives up by itself before that."""
 SPACE_S = 10
 """The timeout of the request for the free space. It is short, because that also runs while a backup is watched."""
 COPIES = 8
 """The number of parallel processes of a restore. It can be high, because the instance serves no clients meanwhile."""
 AWAY = "[invalid]"
 """The stanza name that `pgbackrest info` reports when it cannot reach the repository."""
-NEXT = 3
-"""How many segments after a target time are searched first for a commit.
-
-The primary commits a heartbeat transaction regularly, so one of these segments normally has a commit.
-"""
 SESSION = {"PGOPTIONS": options()}
 """Session options that disable the timeouts set by users, for programs that await a checkpoint or read every table."""
 READERS = 4
 """The number of threads that read archived WAL in parallel. They mostly wait for the repository."""
-BATCH = 4 * READERS
-"""How many segments are read ahead in the search for a restore point."""
-PROGRESS_EVERY_S = 5.0
-POINT = re.compile(r"(?:\blsn: (\w+/\w+),.*?)?\bRESTORE_POINT (.*)")
-"""Matches the LSN and the name of a restore point in a line of pg_waldump."""
 _CONFIGURING = threading.Lock()
 """Uploads and backups run in several threads, and share a configuration file."""
 
@@ -231,47 +209,6 @@ class PgBackRest:
                 found.append(History(stanza, max(times, default=start.timestamp())))
         return found
 
-    def timeline(self, stanza: Stanza) -> str:
-        """Return the recovery_target_timeline for a replay of this stanza."""
-        return target_timeline(self.names(stanza))
-
-    def spans(self, stanza: Stanza, wanted: RecoveryPoint | None = None) -> list[Span]:
-        """Return the stanza's restorable spans, oldest first.
-
-        Finding a span's end reads WAL. With the recovery target `wanted`, only as much is read as that target needs, so
-        `latest` and restore points do not fail because of a segment that they do not use.
-        """
-        if stanza.why or not stanza.backups:
-            return []
-        return self._spans(stanza, wanted)[0]
-
-    def _spans(
-        self, stanza: Stanza, wanted: RecoveryPoint | None
-    ) -> tuple[list[Span], dict[Segment, Stored]]:
-        """Return the spans and their files. Old WAL is listed only if the recent WAL cannot serve the target."""
-        sound_ones = self._sound(stanza, newest_history(self.names(stanza)))
-        for since in dict.fromkeys((first_needed(sound_ones, wanted), 0)):
-            files = self.segments_since(stanza, since)
-            found = spans(sound_ones, files)
-            if wanted is None or wanted.at is not None:
-                at = wanted.at if wanted else None
-                found = [replace(span, ends=self._some_commit(files, span, at)) for span in found]
-            if wanted and not isinstance(choose(stanza, wanted, found), str):
-                break
-        return found, files
-
-    def last_commit(self, stanza: Stanza) -> Commit | None:
-        """Return the last transaction that a restore of `latest` replays, or None if there is none or no backup."""
-        if stanza.why or not stanza.backups:
-            return None
-        found, files = self._spans(stanza, RecoveryPoint())
-        wal = found[-1].wal if found else ()
-        searched = (wal[-back] for back in search_distances(len(wal)))
-        commits = (
-            last_commit_in(self._dump(files[one].path, "Transaction"), one.timeline) for one in searched
-        )
-        return next(filter(None, commits), None)
-
     def segments_since(self, stanza: Stanza, first: int, last: int | None = None) -> dict[Segment, Stored]:
         """Return the archived segments in the folders that can have the numbers from `first` to `last`."""
         folders = [
@@ -289,7 +226,7 @@ class PgBackRest:
             return {
                 segment: Stored(f"{_archive(stanza)}/{folder}/{name}", float(about.get("time", 0)))
                 for name, about in listed
-                if (segment := segment_named(_file(name)))
+                if (segment := segment_named(wal_name(name)))
             }
 
         with ThreadPoolExecutor(READERS) as threads:
@@ -303,58 +240,13 @@ class PgBackRest:
     def checksum(self, stanza: Stanza, segment: Segment) -> str:
         """Return the SHA-1 of an archived segment, which is part of its name. Raises OSError if it is not listed."""
         for name in self.names(stanza, within=f"/{segment.name[:FOLDER_DIGITS]}"):
-            if _file(name) == segment.name:
+            if wal_name(name) == segment.name:
                 return name.partition("-")[2].partition(".")[0]
         raise OSError(f"{segment.name} is no longer in the archive")
 
     def ancestors(self, stanza: Stanza, timeline: int) -> tuple[Ancestor, ...]:
         """Return a timeline's ancestors according to its history file in the archive."""
         return ancestors(self._run("repo-get", f"{_archive(stanza)}/{history_name(timeline)}"))
-
-    def has_point(
-        self, stanza: Stanza, of: Sequence[Span], name: str, say: Callable[[str], None] = lambda text: None
-    ) -> bool:
-        """Return whether a restore point of that name can be reached. For an unknown name, this reads all WAL."""
-        files = self.segments_since(stanza, 0)
-        return any(
-            self._search(
-                [files[one] for one in reversed(span.wal) if one.number >= span.backups[0].last],
-                name,
-                say,
-                span.backups[0].stop,
-            )
-            for span in reversed(of)
-        )
-
-    def has_early_point(
-        self, stanza: Stanza, first: Backup, name: str, say: Callable[[str], None] = lambda text: None
-    ) -> bool:
-        """Return whether the WAL that is left from before the end of the first backup has that restore point."""
-        files = self.segments_since(stanza, 0, first.last)
-        early = sorted((one for one in files if one.number <= first.last), key=lambda one: -one.number)
-        return self._search([files[one] for one in early], name, say)
-
-    def _search(
-        self, places: Sequence[Stored], name: str, say: Callable[[str], None], since: int = 0
-    ) -> bool:
-        """Return whether these segments have the restore point at or after the LSN `since`."""
-        reported_at = time.monotonic()
-        with ThreadPoolExecutor(READERS) as threads:
-            for start in range(0, len(places), BATCH):
-                batch = places[start : start + BATCH]
-                dumps = threads.map(lambda stored: self._dump(stored.path, "XLOG"), batch)
-                points = (point for dump in dumps for point in POINT.findall(dump))
-                if any(found == name and (not lsn or parse_lsn(lsn) >= since) for lsn, found in points):
-                    return True
-                if time.monotonic() - reported_at > PROGRESS_EVERY_S:
-                    reported_at = time.monotonic()
-                    back = shown(datetime.fromtimestamp(batch[-1].at, UTC))
-                    say(f"no restore point {name} since {back}; searching further back ...")
-        return False
-
-    def _sound(self, stanza: Stanza, timeline: int) -> Stanza:
-        """Leave out the backups that end on an abandoned branch. `timeline` is the newest history file's, or 0."""
-        return sound(stanza, self.ancestors(stanza, timeline), timeline) if timeline else stanza
 
     def names(self, stanza: Stanza, *, within: str = "") -> dict[str, dict[str, float]]:
         """List the stanza's archive, or the folder `within` it, by relative paths."""
@@ -363,35 +255,6 @@ class PgBackRest:
     def _list(self, folder: str) -> dict[str, dict[str, float]]:
         listed: dict[str, dict[str, float]] = json.loads(self._run("--output=json", "repo-ls", folder))
         return listed
-
-    def _some_commit(
-        self, files: Mapping[Segment, Stored], span: Span, after: datetime | None
-    ) -> datetime | None:
-        """Return the time of the span's last commit that can be found.
-
-        If the span has the time `after`, any later commit is returned instead, which takes less reading.
-        """
-        if after is not None and after >= span.begins:
-            later = [segment for segment in span.wal if files[segment].at >= after.timestamp()]
-            for at in self._commits(files, later[:NEXT]):
-                if at > after:
-                    return at
-        return next(self._commits(files, [span.wal[-back] for back in search_distances(len(span.wal))]), None)
-
-    def _commits(self, files: Mapping[Segment, Stored], of: Sequence[Segment]) -> Iterator[datetime]:
-        """Yield when the last transaction of each segment ended, skipping segments without one."""
-        found = (committed(self._dump(files[segment].path, "Transaction")) for segment in of)
-        return (at for at in found if at)
-
-    def _dump(self, path: str, kind: str) -> str:
-        """Return pg_waldump's output for the records of one kind in a segment."""
-        with TemporaryDirectory() as place:
-            file = Path(place) / _file(path)
-            # pgBackRest decrypts but does not decompress. pg_waldump always exits with an error at the end of the WAL.
-            get, there = shlex.join(self.command("repo-get", path)), shlex.quote(str(file))
-            waldump = program("pg_waldump", archive_major(path.split("/")[2]))
-            dump = f"{get} | zstd -dqfo {there} && {{ {waldump} --rmgr={kind} {there} || true; }}"
-            return run(["sh", "-c", dump], timeout_s=SECONDS, beat=self._beat, env={"TZ": "UTC"})
 
     def forget(self, lineage: str) -> None:
         """Delete a whole stanza permanently. That has no time limit, because it takes longer the more WAL there is."""
@@ -408,6 +271,6 @@ def _archive(stanza: Stanza) -> str:
     return f"archive/{stanza.lineage}/{stanza.archive}"
 
 
-def _file(path: str) -> str:
+def wal_name(path: str) -> str:
     """Return PostgreSQL's name for a stored file, without the checksum that follows it."""
     return path.rpartition("/")[2].partition("-")[0]

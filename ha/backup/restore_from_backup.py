@@ -17,11 +17,12 @@ from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, Span, Stanza, choose
 from ha.backup.empty_start import EmptyStart
 from ha.backup.installation_state import InstallationState
 from ha.backup.lineage import mint
-from ha.backup.pgbackrest import PgBackRest, failed
+from ha.backup.pgbackrest import failed
 from ha.backup.recovered_server import Connect, recovered_server
 from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.backup.replayed_tablespaces import ReplayedTablespaces, remove_stale_links
@@ -180,7 +181,7 @@ class Restoring:
         self._unwanted = unwanted
         self._look = look
         """Called with PostgreSQL's socket folder while the restored databases run, before any client can connect."""
-        self.tool = PgBackRest(settings, beat=beat)
+        self.tool = ArchiveReader(settings, beat=beat)
         self._empty_start = EmptyStart(self.tool, installation_of(settings), beat, unwanted)
 
     @property
@@ -303,9 +304,15 @@ class Restoring:
         data = self._volume.incoming
         fetch = self.tool.fetch(stanza.lineage, data)
         recovery = recovery_options(fetch, wanted, timeline)
+
+        def beat() -> None:
+            # A replay can take hours, and each restore_command reads the configuration.
+            self.tool.refresh_credentials()
+            self._beat()
+
         with ExitStack() as running:
             with _without_alter_system(data):
-                server = recovered_server(self._settings, data, recovery, self._beat, self._unwanted)
+                server = recovered_server(self._settings, data, recovery, beat, self._unwanted)
                 folder, connect = running.enter_context(server)
             with closing(connect(HOME)) as session, session.cursor() as cursor:
                 cursor.execute(LINEAGES)

@@ -173,7 +173,8 @@ class Folder:
 
     def drop(self, upload: str) -> None:
         """Delete the parts of an upload."""
-        shutil.rmtree(self.part(upload, "0").parent, ignore_errors=True)
+        if UPLOAD.fullmatch(upload):
+            shutil.rmtree(self._parts / upload, ignore_errors=True)
 
     def part(self, upload: str, number: str) -> Path:
         """Return the file of one part of an upload. Raises S3Error when there is no such upload."""
@@ -194,7 +195,7 @@ class Folder:
             if is_disk_full_error(error):
                 self.drop(upload)
             raise
-        shutil.rmtree(self._parts / upload, ignore_errors=True)
+        self.drop(upload)
 
 
 def _removed(folder: Path) -> bool:

@@ -14,10 +14,11 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
+from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Span, Stanza, reachable
 from ha.backup.catch_up import catch_up
 from ha.backup.installation_report import why_not_deletable
-from ha.backup.pgbackrest import PgBackRest, failed
+from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import shown
 from ha.backup.report import backup_status
 from ha.base.process import CommandFailed
@@ -34,6 +35,7 @@ __all__ = ["backup", "backups", "forget", "reader"]
 LIMIT_S = 5.0
 STALLED_S = 5.0
 """How long to wait for stalled WAL archiving before the backups are listed."""
+NOT_LISTED = "only its recent WAL was checked for gaps; a restore first checks the WAL that it needs"
 MB = 1 << 20
 
 
@@ -99,6 +101,8 @@ def backups(settings: Settings) -> int:
             origin = f", continues {stanza.continues[-1]}" if stanza.continues else ""
             owner = f" ({stanza.owner.standing} {stanza.owner.id})" if stanza.owner else ""
             console.print(f"of {stanza.installation}{origin}{owner}", highlight=False, markup=False)
+        if not all(span.is_listed for span in restorable[stanza.lineage]):
+            console.print(NOT_LISTED, highlight=False, markup=False)
         if stanza.backups:
             console.print(_table(stanza, restorable[stanza.lineage]))
     if not stanzas:
@@ -108,11 +112,11 @@ def backups(settings: Settings) -> int:
     return 0
 
 
-def reader(settings: Settings) -> PgBackRest:
+def reader(settings: Settings) -> ArchiveReader:
     """Return pgBackRest, configured to read the backup repository from any instance. Raises SettingsError."""
     if not settings.backup.on:
         raise SettingsError("backups are disabled: the settings have `backup: {kind: none}`")
-    tool = PgBackRest(settings)
+    tool = ArchiveReader(settings)
     tool.configure_reader()
     return tool
 

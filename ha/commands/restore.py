@@ -12,10 +12,11 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
+from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, choose, reachable
 from ha.backup.catch_up import catch_up
 from ha.backup.lineage import recorded
-from ha.backup.pgbackrest import PgBackRest, failed
+from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import EXAMPLE, RecoveryPoint, parse_point, shown
 from ha.backup.report import backup_status
 from ha.backup.succession import CURRENT, current, installation_of, newer_data_warning
@@ -114,7 +115,7 @@ def _instances_to_restore(settings: Settings) -> list[dict[str, Any]]:
     return nodes
 
 
-def _undo(tool: PgBackRest, lineage: str, *, is_restored: bool) -> Undo:
+def _undo(tool: ArchiveReader, lineage: str, *, is_restored: bool) -> Undo:
     """Read how far the lineage of the present data can be restored."""
     stanza = tool.stanza(lineage)
     if not (spans := tool.spans(stanza, RecoveryPoint())):
@@ -136,7 +137,7 @@ def _undo_outlook(settings: Settings, nodes: list[dict[str, Any]], undo: Undo) -
     return f"All WAL up to the stop is archived first, so `{undo.command}` undoes the restore."
 
 
-def _archive_backlog(tool: PgBackRest, undo: Undo, archive_all: Callable[[], str]) -> Undo:
+def _archive_backlog(tool: ArchiveReader, undo: Undo, archive_all: Callable[[], str]) -> Undo:
     """Archive while clients are still served, so that little is left for the downtime. Raises RestoreRefused."""
     began = datetime.now(UTC)
     if not (why := archive_all()):
@@ -150,7 +151,7 @@ def _archive_backlog(tool: PgBackRest, undo: Undo, archive_all: Callable[[], str
 
 
 def find_backups(
-    tool: PgBackRest,
+    tool: ArchiveReader,
     lineage: str,
     wanted: RecoveryPoint,
     archive_all: Callable[[], str],
@@ -179,7 +180,7 @@ def find_backups(
 
 
 def _choose_backups(
-    tool: PgBackRest, lineage: str, wanted: RecoveryPoint, say: Callable[[str], None]
+    tool: ArchiveReader, lineage: str, wanted: RecoveryPoint, say: Callable[[str], None]
 ) -> list[Backup] | str:
     stanza = tool.stanza(lineage)
     if why := why_unsupported(stanza.major, "the backup"):

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 
 import psycopg2
 
+from ha.backup.archive_reader import ArchiveReader
 from ha.backup.clone_from_backup import copy_backup
-from ha.backup.pgbackrest import PgBackRest
 from ha.backup.restore_from_backup import Unreachable
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
@@ -144,7 +144,7 @@ class Clone:
             return ""
         log.warning("decision clone from %s: %s has corrupt pages", source, self.primary)
         if source == BACKUP:
-            tool = PgBackRest(settings, beat=self.beat)
+            tool = ArchiveReader(settings, beat=self.beat)
             return copy_backup(tool, volume, self._lineage(), self.beat, self.unwanted)
         fetch_standby(settings, volume, settings.member(source), self.beat, self.unwanted)
         # A floor never falls, so the standby has received WAL from no other primary during the copy.

@@ -10,8 +10,9 @@ import json
 from pathlib import Path
 from typing import NamedTuple
 
+from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, Span, Stanza
-from ha.backup.pgbackrest import FOLDER_DIGITS, PgBackRest
+from ha.backup.pgbackrest import FOLDER_DIGITS
 from ha.backup.recovery_target import parse_point
 from ha.backup.repository_config import repository_path
 from ha.base.process import CommandFailed
@@ -37,7 +38,7 @@ class Listing(NamedTuple):
         return entry in self.markers or entry in self.claims
 
 
-class Repository(PgBackRest):
+class Repository(ArchiveReader):
     """The repository that the sites share. Methods raise CommandFailed, OSError, SettingsError and ValueError."""
 
     def listing(self) -> Listing:
@@ -67,8 +68,9 @@ class Repository(PgBackRest):
     def read_wal_of(self, stanza: Stanza, span: Span, backup: Backup) -> None:
         """Read the WAL that a backup needs to become consistent. A bucket may list objects that it cannot deliver."""
         files = self.segments_since(stanza, backup.first, backup.last)
-        for segment in span.wal:
-            if backup.first <= segment.number <= backup.last and segment in files:
+        start = span.wal[0].number
+        for segment in span.wal[backup.first - start : backup.last - start + 1]:
+            if segment in files:
                 self._run("repo-get", files[segment].path)
 
     def can_restore(self, lineage: str, end: int) -> bool:

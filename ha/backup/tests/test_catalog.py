@@ -25,6 +25,7 @@ from ha.backup.catalog import (
 )
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.schedule import due
+from ha.backup.wal_runs import Stretch, stretches
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.wal.wal_names import Ancestor, Segment
 
@@ -139,8 +140,8 @@ def test_an_unreachable_target_is_refused_with_the_reachable_range(
     assert says in refused
 
 
-def wal(*numbers: int) -> list[Segment]:
-    return [Segment(number, 1) for number in numbers]
+def wal(*numbers: int) -> list[Stretch]:
+    return stretches(Segment(number, 1) for number in numbers)
 
 
 def backup(ended: int, first: int) -> Backup:
@@ -168,8 +169,8 @@ def test_a_wal_gap_splits_the_spans_and_excludes_a_backup_without_its_wal() -> N
 
 
 def test_a_timeline_switch_within_a_segment_is_no_gap() -> None:
-    [span] = spans(Stanza(LINEAGE, (backup(1000, 3),)), [*wal(3, 4), Segment(4, 2), Segment(5, 2)])
-    assert span.wal == (Segment(3, 1), Segment(4, 2), Segment(5, 2))
+    [span] = spans(Stanza(LINEAGE, (backup(1000, 3),)), [*wal(3, 4), Stretch(2, range(4, 6))])
+    assert tuple(span.wal) == (Segment(3, 1), Segment(4, 2), Segment(5, 2))
 
 
 BEFORE = (Ancestor(1, 0x5000000), Ancestor(3, 0x9000000))
@@ -207,8 +208,6 @@ def test_fewer_segments_are_searched_further_from_the_end() -> None:
         pytest.param(RecoveryPoint(), 300, id="latest falls back by two full backups"),
         pytest.param(RecoveryPoint(datetime.fromtimestamp(4500, UTC)), 200, id="so does a time"),
         pytest.param(RecoveryPoint(datetime.fromtimestamp(2500, UTC)), 0, id="an early time"),
-        pytest.param(RecoveryPoint(name="here"), 0, id="a restore point can be anywhere"),
-        pytest.param(None, 0, id="a listing shows everything"),
     ],
 )
 def test_from_which_segment_a_restore_lists_the_archive(wanted, first):

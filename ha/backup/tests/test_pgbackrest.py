@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from ha.backup.archive_reader import NEXT, ArchiveReader
 from ha.backup.catalog import Backup, Stanza, choose
-from ha.backup.pgbackrest import NEXT, SESSION, PgBackRest
+from ha.backup.pgbackrest import SESSION, PgBackRest
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.repository_config import configuration
 from ha.base.settings import Settings, SettingsError
@@ -145,7 +146,7 @@ def test_only_the_owner_can_read_the_configuration(settings: Settings, tmp_path:
     assert file.stat().st_ino == before.st_ino
 
 
-class Archive(PgBackRest):
+class Archive(ArchiveReader):
     """Segments 1 to 60 of timeline 2, stored one per second from time 1000. `dumps` holds pg_waldump's output."""
 
     def __init__(self, settings: Settings, dumps: dict[int, str]) -> None:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import subprocess
 from contextlib import nullcontext
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
 
 from ha.backup import restore_from_backup as tested
+from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, Span, Stanza
-from ha.backup.pgbackrest import PgBackRest
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable, recovery_options
 from ha.base.process import CommandFailed
+from ha.base.tests.test_settings import backup_settings
 from ha.tests.stand_ins import World
 
 AT = datetime(2026, 12, 20, 13, 3, tzinfo=UTC)
@@ -49,7 +51,7 @@ def test_an_unreachable_repository_is_not_the_end_of_the_archive(code: int, seen
 BACKUPS = tuple(Backup(label, True, 1000 + number) for number, label in enumerate(("old", "middle", "new")))
 
 
-class Archive(PgBackRest):
+class Archive(ArchiveReader):
     """Three backups, and all WAL since the first of them."""
 
     def configure_reader(self) -> None: ...
@@ -156,3 +158,23 @@ def test_an_invalid_target_is_reported_and_nothing_is_copied(world: World) -> No
     restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.why_cancelled)
     with pytest.raises(Unreachable, match="is not a valid time"):
         restoring.run(RecoveryTarget("20261218-210405-3f9c", "2026-12-32 10:00"))
+
+
+def test_a_replay_gets_replaced_keys(world, monkeypatch, tmp_path):
+    instance, mounted = world.instance, tmp_path / "mounted"
+    mounted.mkdir()
+    for name in ("password", "access-key-id", "secret-access-key"):
+        (mounted / name).write_text("old")
+    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.why_cancelled)
+    restoring.tool = ArchiveReader(replace(instance.settings, backup=backup_settings("s3")), mounted)
+    restoring.tool.configure_reader()
+    instance.volume.incoming.mkdir(parents=True)
+
+    def replay(settings, data, recovery, beat, unwanted):
+        (mounted / "access-key-id").write_text("new")
+        beat()
+        raise OSError((restoring.tool.folder / "reader.conf").read_text())
+
+    monkeypatch.setattr("ha.backup.restore_from_backup.recovered_server", replay)
+    with pytest.raises(OSError, match="repo1-s3-key=new"):
+        restoring._finish(Stanza("a"), RecoveryPoint(), "1")

@@ -14,11 +14,11 @@ import pytest
 from ha.backup import pgbackrest, repository_config, s3_server
 from ha.backup.archive_index import ArchiveIndex
 from ha.backup.archive_position import ArchiveTerm
+from ha.backup.archive_reader import ArchiveReader
 from ha.backup.completeness import assess
 from ha.backup.expiry import Expiry, full_backups_to_keep
 from ha.backup.failure import failed
 from ha.backup.installation import Installation, Place
-from ha.backup.pgbackrest import PgBackRest
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.s3_server import Folder, Server
 from ha.backup.signature import Keys
@@ -79,7 +79,7 @@ def repository(settings, bucket, new_database, monkeypatch):
         s3 = backup_settings("s3", host="localhost", port=bucket.server.server_port, bucket="b", region="r")
         data = postgres.folder / "data"
         own = replace(settings, backup=s3, run=postgres.folder, volume=postgres.folder, port=postgres.port)
-        tool = PgBackRest(own, bucket.mounted)
+        tool = ArchiveReader(own, bucket.mounted)
         tool.configure(LINEAGE)
         monkeypatch.setenv("PGBACKREST_PG1_PATH", str(data))
         tool.create(LINEAGE)
@@ -208,7 +208,7 @@ def test_a_lineage_is_deleted_however_long_that_takes(repository, tmp_path, monk
 
     monkeypatch.setattr(Folder, "delete", slowly)
     monkeypatch.setattr(s3_server, "PAGE", 2)
-    monkeypatch.setitem(PgBackRest._run.__kwdefaults__, "timeout_s", 2.5)
+    monkeypatch.setitem(ArchiveReader._run.__kwdefaults__, "timeout_s", 2.5)
     monkeypatch.delenv("PGBACKREST_PG1_PATH")
     tool.forget(LINEAGE)
     assert [file for file in (tmp_path / "store").rglob("*") if file.is_file()] == []
