@@ -203,12 +203,15 @@ def test_a_lineage_is_deleted_however_long_that_takes(repository, tmp_path, monk
     delete = Folder.delete
 
     def slowly(folder, path):
-        time.sleep(3 * (path.name == "backup.manifest"))
+        time.sleep(1.5 * (path.name == "backup.manifest"))
         delete(folder, path)
+
+    def scaled_down(command, timeout_s, **more):
+        return run(command, timeout_s=1 if "stanza-delete" in command else timeout_s, **more)
 
     monkeypatch.setattr(Folder, "delete", slowly)
     monkeypatch.setattr(s3_server, "PAGE", 2)
-    monkeypatch.setitem(ArchiveReader._run.__kwdefaults__, "timeout_s", 2.5)
+    monkeypatch.setattr(pgbackrest, "run", scaled_down)
     monkeypatch.delenv("PGBACKREST_PG1_PATH")
     tool.forget(LINEAGE)
     assert [file for file in (tmp_path / "store").rglob("*") if file.is_file()] == []
