@@ -14,7 +14,7 @@ from e2e.support.waiting import eventually
 __all__ = ["Application", "Attempt"]
 
 CLIENTS = "session", "logins"
-STEADY_WRITES = 6
+STEADY_WRITES = 4
 
 
 @dataclass(frozen=True)

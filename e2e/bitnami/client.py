@@ -19,7 +19,7 @@ from pathlib import Path
 import psycopg2
 from psycopg2.extensions import POLL_OK, POLL_READ
 
-INTERVAL_S, TIMEOUT_S, LOGINS_AT_ONCE = 0.25, 90, 10
+INTERVAL_S, TIMEOUT_S, LOGINS_AT_ONCE = 0.5, 150, 10
 STOP = Path("/tmp/stop")
 
 

@@ -86,7 +86,7 @@ class Migration:
         assert done.returncode == exits, f"exit code {done.returncode}: {output[-TAIL:]}"
         return output
 
-    def install(self, way: str, *statements: str) -> None:
+    def install(self, way: str, *statements: str, fails_over: bool = False) -> None:
         """Install the old chart, fill its database, start the application, and run `kube-flask import`."""
         self.work.mkdir()
         chart, version = self.old.write_files(self.work)
@@ -95,6 +95,8 @@ class Migration:
         self.run(
             f"helm install {RELEASE} {chart} {where} --create-namespace -f values.yaml --wait --timeout 10m"
         )
+        if fails_over:
+            self.old.fail_over()
         self.old.sql(f"SET ROLE {self.old.user}", *SCHEMA, *statements)
         self.result["postgresql"] = self.old.sql("SHOW server_version")
         self.application = Application(self.old, f"kube-flask/postgres:{self.tags['postgres']}")

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import shutil
 import tarfile
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import yaml
 
+from chaos.deadlines import DEADLINES
 from e2e.support.kubectl import Kubectl
+from e2e.support.waiting import eventually
 
 __all__ = ["INSTANCES", "RELEASE", "SECRET", "SERVICE", "Chart", "OldRelease"]
 
@@ -20,6 +23,7 @@ INSTANCES = f"{RELEASE}-{NAME}-postgresql"
 """The name of the StatefulSet."""
 KEEPS_PASSWORDS = 16
 """Earlier charts refuse an upgrade unless the values have the passwords."""
+DNS_CACHE_S = 30
 
 
 @dataclass(frozen=True)
@@ -107,3 +111,16 @@ class OldRelease:
         found = [pod for pod in self.pods if self.sql("SELECT pg_is_in_recovery()", pod=pod) == "f"]
         assert len(found) == 1, f"the primaries are {found}"
         return found[0]
+
+    def fail_over(self) -> None:
+        """Delete the pod of instance 0, and wait until it has returned as a standby."""
+        # If it could not resolve the others yet, it would return as a second primary.
+        time.sleep(DNS_CACHE_S)
+        self("delete", "pod", self.pods[0], "--wait=false")
+        eventually(
+            lambda: self.sql("SELECT pg_is_in_recovery()", pod=self.pods[0]), "t".__eq__, within=DEADLINES.healthy
+        )
+        # The old pgpool finds the new primary only when its liveness probe restarts it.
+        self("delete", "pod", "--selector=app.kubernetes.io/component=pgpool", "--grace-period=1")
+        ready = "get", "pods", "--output=jsonpath={.items[*].status.containerStatuses[0].ready}"
+        eventually(lambda: self(*ready).split(), (["true"] * (self.instances + 1)).__eq__, within=DEADLINES.healthy)

@@ -1,14 +1,19 @@
-"""The three steps, each with the checks that must hold after it."""
+"""The steps, each with the checks that must hold after it."""
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from chaos.deadlines import DEADLINES
 from e2e.bitnami.migration import Migration
 from e2e.bitnami.old_release import INSTANCES, SECRET, SERVICE
 from e2e.support.waiting import eventually
 
-__all__ = ["add", "remove", "switch"]
+__all__ = ["add", "delete", "remove", "switch"]
 
+FAILOVER_IS_ON = (
+    "psql -qAtc 'SELECT repmgr.repmgrd_is_paused()'; grep -c kube-flask /opt/bitnami/repmgr/conf/repmgr.conf || true"
+)
 ENDING = "--output=jsonpath={.items[*].metadata.deletionTimestamp}"
 
 
@@ -34,10 +39,27 @@ def switch(migration: Migration) -> None:
     assert migration.old.sql("SELECT count(*) FROM writes") == rows
     migration.assert_old_instances_undisturbed(migration.steps["add"][0])
     migration.assert_nothing_lost("new")
+    for pod in migration.old.pods:
+        assert migration.old.kubectl(*migration.old.in_instance(pod, FAILOVER_IS_ON)).split() == ["f", "0"]
 
 
 def remove(migration: Migration) -> None:
-    """Remove the old chart. The application's Service and password must remain."""
+    """Remove the old chart. The old instances keep running for the way back."""
+    with _keeping_the_applications_names(migration, "remove"):
+        migration.follow("3")
+    migration.assert_old_instances_undisturbed(migration.steps["add"][0])
+
+
+def delete(migration: Migration) -> None:
+    """Delete the old instances and their volumes."""
+    with _keeping_the_applications_names(migration, "delete"):
+        migration.follow("4")
+    assert INSTANCES not in migration.old("get", "pods,persistentvolumeclaims", "--output=name")
+
+
+@contextmanager
+def _keeping_the_applications_names(migration: Migration, step: str) -> Iterator[None]:
+    """Run a step until its pods are gone. The Service's address, the password and all rows must remain."""
     old = migration.old
 
     def names() -> tuple[str, str]:
@@ -45,9 +67,8 @@ def remove(migration: Migration) -> None:
         return address, old("get", "secret", SECRET, "--output=jsonpath={.data.password}")
 
     before = names()
-    with migration.step("remove"):
-        migration.follow("3")
+    with migration.step(step):
+        yield
         eventually(lambda: old("get", "pods", ENDING).strip(), "".__eq__, within=DEADLINES.drained)
-    assert INSTANCES not in old("get", "pods", "--output=name")
-    eventually(names, before.__eq__, within=DEADLINES.served)
+    assert names() == before
     migration.assert_nothing_lost("new")

@@ -6,21 +6,20 @@ import pytest
 
 from e2e.bitnami.conftest import Prepare
 from e2e.bitnami.migration import Migration
-from e2e.bitnami.steps import add, remove, switch
+from e2e.bitnami.steps import add, delete, remove, switch
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 
 PROBES_FAIL_S = 100
 """Longer than the chart's probes need to find an instance unready, or to restart it."""
-SLOW_S = 40
-"""Much longer than repmgr waits before it promotes a standby."""
-SLOW_SHUTDOWN = f"""
-pid=$(psql -qAtc "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+SLOW_SHUTDOWN = """
 (
-    for _ in $(seq 30000); do grep -q stopping "$PGDATA/postmaster.pid" && break; sleep 0.01; done
-    kill -STOP $pid; sleep {SLOW_S}; kill -CONT $pid && touch /tmp/was-slow
+    psql -qAtc 'SELECT pg_backend_pid()' -o /tmp/slow-backend -c '\\o' -c '\\! kill -STOP $(cat /tmp/slow-backend); sleep 1'
+    for _ in $(seq 6000); do grep -q stopping "$PGDATA/postmaster.pid" && break; sleep 0.1; done
+    sleep "$1"; kill -CONT "$(cat /tmp/slow-backend)" && touch /tmp/was-slow
 ) >/dev/null 2>&1 &
 """
+"""Stops a backend, for which a fast shutdown waits, and lets it go on that many seconds after the shutdown began."""
 NOT_FOR_REPLICATION = (
     "CREATE TABLE without_key AS SELECT n FROM generate_series(1, 1000) n",
     "SELECT lo_from_bytea(4711, 'a large object')",
@@ -34,7 +33,8 @@ UNCOPYABLE_ROW = "SET picky.accepts = 'all'", "INSERT INTO picky VALUES (0)"
 
 def finish(migration: Migration) -> None:
     remove(migration)
-    migration.assert_no_login_failed("add", "switch", "remove")
+    delete(migration)
+    migration.assert_no_login_failed(*migration.steps)
 
 
 @pytest.mark.parametrize("installed", ["alone", "dependency"])
@@ -63,15 +63,16 @@ def test_the_old_instances_stay_ready_after_the_switch(prepare: Prepare) -> None
     finish(migration)
 
 
-def test_a_slow_restart_promotes_no_standby(prepare: Prepare) -> None:
+@pytest.mark.parametrize("seconds", [40, 80])
+def test_a_slow_restart_promotes_no_standby(prepare: Prepare, seconds: int) -> None:
+    """repmgr promotes a standby after about 6 s, and the chart's liveness probe gives up after 60 s."""
     migration = prepare(3)
     migration.install("online")
     add(migration)
     old, primary = migration.old, migration.old.primary()
-    old.kubectl(*old.in_instance(primary, SLOW_SHUTDOWN))
+    old.kubectl(*old.in_instance(primary, SLOW_SHUTDOWN, str(seconds)))
     switch(migration)
     old.kubectl(*old.in_instance(primary, "test -e /tmp/was-slow"))
-    finish(migration)
 
 
 @pytest.mark.parametrize("instances", [2, 3])

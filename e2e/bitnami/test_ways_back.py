@@ -67,7 +67,7 @@ def test_back_before_the_switch(prepare: Prepare) -> None:
 def test_back_from_step_3(prepare: Prepare, way: str, user: str) -> None:
     is_online = way == "online"
     migration = prepare(2, user=user, is_dependency=is_online, helm_major=4 if is_online else 3)
-    migration.install(way)
+    migration.install(way, fails_over=is_online)
     add(migration)
     switch(migration)
     remove(migration)
