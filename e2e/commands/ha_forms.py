@@ -36,6 +36,7 @@ IN_A_POSTGRESQL_POD = {
     "ha move --json": NO_MOVE,
     "ha move --wait": NO_MOVE,
     "ha move restart": NO_MOVE,
+    "ha move restart --wait": NO_MOVE,
     "ha move switch": NO_MOVE,
     "ha move switch --disconnect": NO_MOVE,
     "ha move reopen": NO_MOVE,

@@ -76,6 +76,8 @@ AND NOT pg_has_role(heir.oid, relowner, 'USAGE') AND (relrowsecurity OR EXISTS (
 ORDER BY 2 DESC, 1
 """
 """Finds those of some roles' tables whose new owner would gain rights. A partition is used through its root."""
+BITNAMI_CHECKER = "sr_check_user"
+"""The role with which the pgpool of Bitnami's chart checks replication."""
 EXTENSIONS = "SELECT extname, extversion FROM pg_extension"
 TARGET = """
 SELECT current_setting('server_version_num')::int / 10000, current_setting('max_logical_replication_workers')::int
@@ -204,7 +206,7 @@ def _database(
             *(
                 f"the role {one} is not declared, so after the switch it can log in only to the source, whose data"
                 " no longer changes. If it uses this database, declare it in `roles`"
-                for one in other_logins(there, roles)
+                for one in other_logins(there, [*roles, BITNAMI_CHECKER])
             ),
             *(f"the extension {one}" for one in versions),
         ],

@@ -90,8 +90,9 @@ def problems(cluster: Cluster) -> Iterator[str]:
         yield f"the source runs {running} as primary, and its repmgr lists {listed}; wait until both agree"
     for node in cluster.missing:
         yield (
-            f"the source's instance {node.name} or its repmgrd does not answer. Wait until it is ready. If it no longer"
-            f" exists, run in repmgr's database on the source: DELETE FROM repmgr.nodes WHERE node_id = {node.number}"
+            f"the source's instance {node.name} or its repmgrd does not answer. Wait until it is ready. Only if you"
+            f" have removed it for good, run in repmgr's database on the source:"
+            f" DELETE FROM repmgr.nodes WHERE node_id = {node.number}"
         )
     for one in cluster.instances:
         if not (one.is_primary or one.is_streaming):
@@ -128,7 +129,6 @@ def pause(scope: Scope, cluster: Cluster) -> None:
     """Return when no repmgrd can promote a standby, or exit for lack of a primary. Raises MoveError."""
     before = {one: set(one.session.column(LOCAL_SESSIONS)) for one in cluster.instances}
     for one in cluster.instances:
-        one.session.rows("SELECT repmgr.repmgrd_pause(true)")
         lines = f"\\nreconnect_attempts={PATIENCE_S} {MARK}\\nreconnect_interval=1 {MARK}\\n"
         run_shell(one.session, f"printf '{lines}' >> {shlex.quote(one.config_file)} && kill -HUP {one.pid}")
 
@@ -140,6 +140,9 @@ def pause(scope: Scope, cluster: Cluster) -> None:
     for one in cluster.instances:
         if not scope.wait(lambda one=one: has_reloaded(one), RELOAD_S):  # type: ignore[misc]
             raise MoveError(f"repmgrd on {one.name} has not read {one.config_file} again; see its log")
+    # Only now, so that a primary that fails meanwhile finds no repmgrd that neither waits nor fails over.
+    for one in cluster.instances:
+        one.session.rows("SELECT repmgr.repmgrd_pause(true)")
         if one.session.column("SELECT repmgr.repmgrd_is_paused()") != [True]:
             raise MoveError(f"repmgrd on {one.name} did not pause")
 

@@ -108,7 +108,9 @@ def restart(move: Context, *, disconnect: bool) -> str:
     try:
         name, down_s = _restart_primary(move, source)
     except ERRORS as error:
-        raise MoveError(f"{brief(error)}. `ha move` shows the state of the source") from error
+        raise MoveError(
+            f"the restart has failed ({brief(error)}); `ha move` shows the state of the source"
+        ) from error
     return f"restarted PostgreSQL on {name} in {down_s:.1f} s, without a failover{limit}"
 
 
@@ -170,19 +172,19 @@ def _restart_primary(move: Context, source: Source) -> tuple[str, float]:
 
 
 def _prepare(move: Context, scope: Scope, source: Source) -> repmgr.Cluster:
-    """Turn failover off, and do all that can fail or take long while the clients are still served."""
+    """Do all that can fail or take long while the clients are still served, and turn failover off last."""
     assert move.state is not None
     before = read_cluster(move, scope, move.state)
     if not before.outlives_postgres or any(obstacles(before)):
         raise MoveError("the source has just changed, and was not restarted")
-    repmgr.pause(scope, before)
-    move.announce("failover turned off")
     session = before.instances[0].session
     [(pg_ctl, _)] = session.rows(PATHS)
     repmgr.run_shell(session, f"setsid {shlex.quote(pg_ctl)} --version > /dev/null")
     # This leaves little for the checkpoint of the shutdown.
     session.rows("SET statement_timeout = 0")
     session.rows("CHECKPOINT")
+    repmgr.pause(scope, before)
+    move.announce("failover turned off")
     # A failover may have begun before the pause, or an instance may have restarted since.
     cluster = read_cluster(move, scope, move.state)
     paused = [replace(one, is_paused=True) for one in before.instances]
