@@ -108,5 +108,5 @@ def _read(session: Session, table: str) -> Rows:
     rows = Rows()
     session.rows("SET row_security = off")
     with session.connection.cursor() as cursor:
-        cursor.copy_expert(f"COPY {table} TO STDOUT", rows)  # type: ignore[arg-type]
+        cursor.copy_expert(f"COPY {table} TO STDOUT", rows)
     return rows
