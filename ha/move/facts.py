@@ -13,7 +13,7 @@ from ha.move import privileges
 from ha.move.catalog import RELATIONS
 from ha.move.checks import DatabaseFacts, RoleFacts, ServerFacts
 from ha.move.scope import Scope, Session, brief
-from ha.move.source import Source
+from ha.move.source import OLDEST, Source
 from ha.move.source_fence import ADMINISTRATOR, open_writers, other_logins, other_writers
 from ha.move.target import Target
 from ha.move.traps import traps_of
@@ -97,6 +97,8 @@ def collect(
 ) -> ServerFacts:
     """Return the facts. `logins` has each moving role's password, and a database on the source that it may use."""
     first = next(iter(databases.values()))
+    # An older source cannot replicate, and lacks columns that the queries for replication's traps read.
+    skips_replication = pauses or source.major < OLDEST
     admin = source.admin(scope, first)
     [(wal_level, limits_slots, free_slots, sees_sessions, standby_names, is_bitnami, has_tls)] = admin.rows(
         SERVER
@@ -121,7 +123,7 @@ def collect(
                 logins,
                 owners[ours],
                 source.probe_role,
-                pauses=pauses,
+                pauses=skips_replication,
             )
             for ours, theirs in databases.items()
         },

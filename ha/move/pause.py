@@ -60,7 +60,9 @@ class Pause:
         )
         move.save(replace(begun, copies=begun.copies + 1))
         copy.prepare(self._scope)
-        with Scope() as locks, Scope() as copying:
+        # The copy's thread closes this scope.
+        copying = Scope()
+        with Scope() as locks:
             try:
                 lock = self._stop_writes(locks, poolers)
                 self._load(copying, lock)

@@ -17,6 +17,8 @@ from ha.move.source import let_read
 
 __all__ = ["SnapshotCopy"]
 
+SHORTEST_FLOATS, ROUND_FLOATS = 12, "SET extra_float_digits = 0"
+"""Before that version, an exact float has another text. Rounded to 15 digits, it has the same in all versions."""
 HAS_ITS_FILE = "SELECT FROM pg_class WHERE oid = %s::regclass AND relfilenode = pg_relation_filenode(oid)"
 """After TRUNCATE, a table has another file than an older snapshot shows, and is empty in that snapshot too."""
 
@@ -83,6 +85,9 @@ class SnapshotCopy(Replica):
     def _compare_rows(self, scope: Scope, database: Database, snapshot: str) -> None:
         there, here = self.source.reader(scope, database.theirs), self._target.reader(scope, database.ours)
         copy_sequences(there, here, database.sequences)
+        if self.source.major < SHORTEST_FLOATS:
+            there.rows(ROUND_FLOATS)
+            here.rows(ROUND_FLOATS)
         for number, table in enumerate(database.tables):
             self._report(database.ours, f"comparing rows: {number} of {len(database.tables)} tables")
             if _differs(there, here, table, snapshot):

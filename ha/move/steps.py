@@ -15,7 +15,7 @@ from ha.move.checks import findings, is_same_locale
 from ha.move.context import RESTORED, STEP_S, Context, Memory
 from ha.move.scope import MoveError, Scope, quoted
 from ha.move.snapshot_copy import SnapshotCopy
-from ha.move.source import Source, create_owner, remove_objects
+from ha.move.source import OLDEST_WITH_PAUSE, Source, create_owner, remove_objects
 from ha.move.state import State
 from ha.move.target import SUBSCRIBER
 
@@ -82,6 +82,10 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
     if state.databases != move.config["databases"] or not state.databases.keys() <= declared.databases.keys():
         return ["the databases in the settings have changed; run `ha move stop` to begin with the new ones"]
     source, state = move.locate(scope, state)
+    if source.major < OLDEST_WITH_PAUSE:
+        return [
+            f"the source is older than PostgreSQL {OLDEST_WITH_PAUSE}; use pg_dump, as in docs/how-to/dump.md"
+        ]
     owners = {name: declared.databases[name].owner for name in state.databases}
     if blockers := move.why_occupied(scope, state.databases) or _why_foreign(move, scope, owners):
         return blockers

@@ -47,8 +47,8 @@ def follow(move: Context, scope: Scope, state: State, source: Source, copy: Snap
     memory = move.memory
     if why := copy.why_invalid(scope, source):
         log.warning("move: the trial copy failed: %s", why)
-        memory.trial_at = time.monotonic() + back_off_s(memory.failures, RETRY_S, RETRY_MAX_S)
         memory.failures, memory.trial_error = memory.failures + 1, why
+        memory.trial_at = time.monotonic() + back_off_s(memory.failures, RETRY_S, RETRY_MAX_S)
     elif copy.copy_s is None:
         return []
     else:
