@@ -21,8 +21,6 @@ RELEASE, NAME = "old", "postgresql-ha"
 SERVICE, SECRET = f"{RELEASE}-{NAME}-pgpool", f"{RELEASE}-{NAME}-postgresql"
 INSTANCES = f"{RELEASE}-{NAME}-postgresql"
 """The name of the StatefulSet."""
-KEEPS_PASSWORDS = 16
-"""Earlier charts refuse an upgrade unless the values have the passwords."""
 DNS_CACHE_S = 30
 
 
@@ -74,9 +72,6 @@ class OldRelease:
         pgpool = _component(self.chart.pgpool_image)
         if self.user != "postgres":
             postgresql |= {"username": self.user, "database": self.user}
-        if int(version.partition(".")[0]) < KEEPS_PASSWORDS:
-            postgresql |= {"password": "of-the-application", "repmgrPassword": "of-repmgr"}
-            pgpool |= {"adminPassword": "of-pgpool"}
         values: dict[str, Any] = {"postgresql": postgresql, "pgpool": pgpool}
         if self.is_dependency:
             values = {NAME: values}

@@ -4,9 +4,11 @@ import time
 
 import pytest
 
+from chaos.deadlines import DEADLINES
 from e2e.bitnami.conftest import Prepare
 from e2e.bitnami.migration import Migration
 from e2e.bitnami.steps import add, delete, remove, switch
+from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 
@@ -103,3 +105,20 @@ def test_the_old_database_serves_again_after_a_failed_copy(prepare: Prepare) -> 
     assert migration.status()["phase"] == "switched"
     migration.assert_nothing_lost("new")
     migration.assert_old_instances_undisturbed(migration.steps["add"][0])
+
+
+def test_ha_move_names_two_primaries(prepare: Prepare) -> None:
+    migration = prepare(2)
+    migration.install("online")
+    add(migration)
+    old, (_, standby) = migration.old, migration.old.pods
+    ha_move = f"kubectl -n {old.namespace} exec postgres-0 -c postgres -- ha move || true"
+    with migration.step("two-primaries"):
+        old.sql("SELECT pg_promote()", "INSERT INTO orders (item) VALUES ('only here')", pod=standby)
+        named = *old.pods, "orders", "writes"
+        eventually(lambda: migration.run(ha_move), lambda text: all(one in text for one in named), within=DEADLINES.served)
+        assert len(set(migration.watcher.primaries())) == 2
+        old("delete", "pod", standby, "--wait=false")
+        eventually(lambda: old.sql("SELECT pg_is_in_recovery()", pod=standby), "t".__eq__, within=DEADLINES.healthy)
+        eventually(lambda: migration.run(ha_move), lambda text: "primaries" not in text, within=DEADLINES.healthy)
+    migration.assert_nothing_lost("old")
