@@ -72,13 +72,18 @@ def _add(run: Commands) -> Iterator[Part]:
         "succeeds when none is left. The application still writes to the old database."
     )
     if not delivery.local:
-        yield "If Bitnami's registry is unreachable, run import again with --force, and a copy as --chart."
+        yield f"If `helm pull` fails, put the chart's .tgz into {delivery.folder}, and skip that command."
+    passwords = {} if delivery.is_gitops else run.save_passwords()
+    if passwords:
+        yield "Charts before 16 need their generated passwords as values, so the commands write those into files."
+    values = " ".join([run.reusing(delivery.values(1)), *(f"-f {file}" for file in passwords)])
     ignore = (
         f"printf '\\n%s\\n' {quoted(f'{delivery.folder.name}/')} >> {quoted(delivery.chart / '.helmignore')}"
     )
     copy = [] if delivery.is_in_place else [delivery.chart]
     yield [
         _save_secrets(run),
+        *passwords.values(),
         *_pull(run),
         *[ignore] * delivery.folder.resolve().is_relative_to(delivery.chart.resolve() / delivery.folder.name),
         *run.edit("--apply", delivery.chart_edits(1)),
@@ -91,7 +96,7 @@ def _add(run: Commands) -> Iterator[Part]:
                 run.rollout(instances),
             ]
             if delivery.is_gitops
-            else run.upgrade(delivery.chart, run.reusing(delivery.values(1)), checks=True)
+            else run.upgrade(delivery.chart, values, checks=True)
         ),
         run.ha_move("--wait"),
     ]

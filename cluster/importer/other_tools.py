@@ -24,6 +24,8 @@ def advice_for_document(document: Mapping[Any, Any]) -> str:
         return f"is a Kustomization; pass the output of `kustomize build --enable-helm`, or {LIVE}"
     if document.get("kind") == "HelmChart":
         return f"is a HelmChart; pass the output of `helm template`, or {LIVE}"
+    if at(document, "helm.chart") and at(document, "helm.values"):
+        return f"is a Fleet bundle; {LIVE}"
     if any(at(one, "chart") for one in items(document.get("releases"))):
         return f"is a helmfile; pass the output of `helmfile template`, or {LIVE}"
     return ""

@@ -33,6 +33,10 @@ DEFAULTS = {
 DEFAULT_MAJOR_SINCE = {15: 17, 12: 16, 10: 15, 9: 14, 0: 11}
 """The PostgreSQL of the chart's default image, by the first major version of the chart that has it."""
 EXISTING_SECRET = ("global.postgresql.existingSecret", "postgresql.existingSecret")
+KEEPS_PASSWORDS_SINCE = (16, 0, 0)
+"""Earlier charts generate each password that the values lack again at every upgrade, and refuse most such upgrades."""
+USES_GENERATED_SUPERUSER_PASSWORD_SINCE = (15, 3, 13)
+"""In earlier charts, giving `postgresPassword` adds a variable to the pod template."""
 SHORT_SECRET_KEYS_SINCE = (10, 0, 6)
 TEMPLATE = re.compile(r"\{\{-? *\$?\.Release\.(Name|Namespace) *-?\}\}")
 
@@ -142,6 +146,27 @@ class Release:
         if self.user == "postgres" or self.text(*passwords):
             return "postgres", self.password_key("postgres")
         return self.text("global.postgresql.repmgrUsername", "postgresql.repmgrUsername"), "repmgr-password"
+
+    @property
+    def generated_passwords(self) -> dict[str, dict[str, str]]:
+        """The passwords that `helm upgrade` must be given: for each component, its values with their Secret keys."""
+        if self._version >= KEEPS_PASSWORDS_SINCE:
+            return {}
+        keys = {
+            "postgresql": {"password": self.password_key(self.user), "repmgrPassword": "repmgr-password"},
+            "pgpool": {"adminPassword": "admin-password"},
+        }
+        if self.user != "postgres" and self._version >= USES_GENERATED_SUPERUSER_PASSWORD_SINCE:
+            keys["postgresql"]["postgresPassword"] = "postgres-password"
+
+        def is_given(part: str, name: str) -> bool:
+            return any(self.text(f"global.{part}.{one}", f"{part}.{one}") for one in (name, "existingSecret"))
+
+        found = {
+            part: {name: key for name, key in one.items() if not is_given(part, name)}
+            for part, one in keys.items()
+        }
+        return {part: one for part, one in found.items() if one}
 
     @property
     def has_version(self) -> bool:

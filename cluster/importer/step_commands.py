@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -10,7 +12,7 @@ from typing import Any
 
 from cluster.importer.delivery import Delivery
 from cluster.importer.step_files import SAVED
-from cluster.importer.values import text
+from cluster.importer.values import nested, text
 
 __all__ = ["Commands", "quoted"]
 
@@ -83,6 +85,20 @@ class Commands:
         """Return Helm's options that keep the installed values, including passwords from --set, and add some."""
         sets = (quoted("--set", f"{key}={text(value)}") for key, value in values.items())
         return " ".join(["--reuse-values", *sets])
+
+    def save_passwords(self) -> dict[str, str]:
+        """Return the commands that write the chart's generated passwords as values, each by its file."""
+        release, found = self.delivery.release, {}
+        for part, keys in release.generated_passwords.items():
+            values = nested(f"{release.key}.{part}", {name: f"<{key}>" for name, key in keys.items()})
+            template = re.sub(
+                r'"<([\w-]+)>"', r'{{index .data "\1" | base64decode | printf "%q"}}', json.dumps(values)
+            )
+            file, output = self.saved(f"{part}-passwords.yaml"), quoted("-o", f"go-template={template}")
+            found[file] = self.kubectl(
+                f"get secret {release.named(part)} --ignore-not-found {output} > {file}"
+            )
+        return found
 
     def check_files(self) -> str:
         """Return the command that checks what Argo CD or Flux will render from the files."""

@@ -23,8 +23,8 @@ Object = Mapping[Any, Any]
 RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"
 """`kubectl rollout restart` adds this annotation, and an upgrade keeps it."""
 PART_OF = 'metadata.labels."app.kubernetes.io/part-of"'
-USED_KEYS = ("password", "postgresql-password", "repmgr-password", "sr-check-password")
-"""The passwords with which something logs in. Charts before 16 generate a new unused one for `postgres` each time."""
+UNUSED_KEYS = ("postgres-password", "postgresql-postgres-password")
+"""Older charts generate these again at every upgrade. That is harmless while the pods do not get them."""
 
 
 def changes(kubectl: Kubectl, rendered: str, name: str, namespace: str) -> list[str]:
@@ -71,10 +71,11 @@ def _changes(
         )
         for key in ("spec.replicas", "spec.template"):
             yield from (f"{_name(old)}: {one}" for one in differences(at(old, key), at(new, key), key))
+    unused = () if "POSTGRES_POSTGRES_PASSWORD" in json.dumps(at(running, "spec")) else UNUSED_KEYS
     for kind, name in workloads.references(running):
         if (new := by_name.get(f"{kind}/{name}")) and (kind == "ConfigMap" or has_passwords):
             before, after = (mapping(at(one, "data")) for one in (kubectl.get(kind, name), new))
-            keys = [one for one in {**before, **after} if kind == "ConfigMap" or one in USED_KEYS]
+            keys = [one for one in {**before, **after} if one not in unused]
             yield from (f"{kind}/{name}: {key}" for key in keys if before.get(key) != after.get(key))
 
 

@@ -40,5 +40,7 @@ def explanation(release: Release, way: str) -> list[str]:
         return [f"You chose --way {way}. {COSTS[way]}", f"import recommends --way {best}, because {why}."]
     lines = [f"import recommends --way {way}, because {why}. {COSTS[way]}"]
     if (release.major or OLDEST_ONLINE) >= OLDEST_ONLINE:
-        lines.append(f"For the other way, add --way {other} --force. {COSTS[other]}")
+        lines.append(
+            f"For the other way, import again with --way {other} --force, which replaces the settings. {COSTS[other]}"
+        )
     return lines

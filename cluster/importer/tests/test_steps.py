@@ -1,5 +1,6 @@
 """import writes every file of the migration, and commands that fit the release and its delivery."""
 
+import re
 import shlex
 import subprocess
 import tarfile
@@ -88,6 +89,7 @@ def edit(steps, *headings):
 
 def test_the_manual_shows_the_commands_that_import_writes(capsys):
     arguments = shlex.split(PAGE["Import the release"][0].text)[3:]
+    write({"old/Chart.yaml": "{name: postgresql-ha, version: 16.3.4}"})
     steps = imported({"values.yaml": SHOP}, *arguments, "--chart", "old")
     assert steps[ADD] == PAGE[ADD][0].text
     printed = capsys.readouterr().out
@@ -140,6 +142,22 @@ def test_the_settings_of_each_step_are_valid_and_the_ways_back_restore_them(caps
 def test_a_step_sets_what_this_release_needs(values, step, option):
     assert option in imported({"values.yaml": values}, *NAMES, "--key", ".")[step]
     assert option not in imported({"values.yaml": SHOP}, *NAMES, "--force")[step]
+
+
+@pytest.mark.parametrize(
+    ("values", "version", "given"),
+    [
+        ("postgresql: {username: a}", "16.0.0", ""),
+        ("postgresql: {username: a}", "15.3.13", "password repmgrPassword postgresPassword adminPassword"),
+        ("postgresql: {username: a}", "15.3.12", "password repmgrPassword adminPassword"),
+        ("global: {postgresql: {password: a}}", "14.3.7", "repmgrPassword adminPassword"),
+        ("postgresql: {existingSecret: a}", "14.3.7", "adminPassword"),
+    ],
+)
+def test_step_1_gives_an_old_chart_the_passwords_that_it_generated(values, version, given):
+    commands = imported({"values.yaml": values}, *NAMES, "--chart-version", version)[ADD]
+    assert re.findall(r'"(\w+)": \{\{index', commands) == given.split()
+    assert ("--reuse-values -f migration/saved/" in commands) is bool(given)
 
 
 def test_without_a_local_chart_step_1_pulls_the_installed_version():
