@@ -243,6 +243,7 @@ def _back_from_remove(run: Commands) -> Iterator[Part]:
         run.synth(3, "--set", "move.keep_service=true"),
         *first,
         run.rollout(f"statefulset/{run.own('postgres')}"),
+        run.rollout(f"deployment/{run.own('pgpool')}"),
         run.rollout(forwarders),
         *run.edit("--undo", delivery.chart_edits(3)),
         run.synth(2),
@@ -279,7 +280,10 @@ def _back_from_switch(run: Commands) -> Iterator[Part]:
 
 def _back_from_add(run: Commands) -> Iterator[Part]:
     delivery, forwarders = run.delivery, run.own("move-forwarder")
-    yield "This removes kube-flask, but keeps its volumes. A second attempt therefore needs `ha move start` in step 1."
+    yield (
+        "This removes kube-flask, but keeps its volumes. A second attempt therefore needs `ha move start` in step 1, "
+        "and after a switch you first drop the copied databases there."
+    )
     yield [
         _save_secrets(run),
         run.ha_move("stop"),
