@@ -12,6 +12,7 @@ from cluster.importer import live, step_files
 from cluster.importer.files import values_in
 from cluster.importer.upgrade_check import changes
 from cluster.importer.yaml_edit import ValuesDumper
+from cluster.kubectl import Kubectl
 from synth.settings.hints import BITNAMI_PAGE
 
 __all__ = ["add_arguments", "run"]
@@ -41,9 +42,7 @@ def run(args: argparse.Namespace) -> int | None:
     if args.values:
 
         def fetch(kind: str, name: str, namespace: str) -> dict[str, str]:
-            return live.data(
-                live.connect(args.kubeconfig, args.context), kind, name, namespace or args.namespace
-            )
+            return live.data(_kubectl(args), kind, name, namespace or args.namespace)
 
         yaml.dump(values_in(args.files, args.release, fetch), sys.stdout, ValuesDumper)
         return 0
@@ -53,9 +52,14 @@ def run(args: argparse.Namespace) -> int | None:
     return 0 if args.apply or args.undo else None
 
 
+def _kubectl(args: argparse.Namespace) -> Kubectl:
+    """Return a kubectl that defaults to the current context, as the helm command in the same pipe does."""
+    return Kubectl(kubeconfig=args.kubeconfig, context=args.context)
+
+
 def _check(args: argparse.Namespace) -> int:
     rendered = "" if sys.stdin.isatty() else sys.stdin.buffer.read().decode(errors="replace")
-    found = changes(live.connect(args.kubeconfig, args.context), rendered, args.release, args.namespace)
+    found = changes(_kubectl(args), rendered, args.release, args.namespace)
     if not found:
         print("import: the upgrade leaves the old instances as they are")
         return 0

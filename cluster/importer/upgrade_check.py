@@ -17,7 +17,7 @@ from cluster.importer.values import at, items, mapping, text
 from cluster.kubectl import Kubectl, KubectlError
 from synth.settings.sources import UsageError
 
-__all__ = ["changes", "differences"]
+__all__ = ["changed_data", "changes", "differences"]
 
 Object = Mapping[Any, Any]
 RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"
@@ -71,12 +71,18 @@ def _changes(
         )
         for key in ("spec.replicas", "spec.template"):
             yield from (f"{_name(old)}: {one}" for one in differences(at(old, key), at(new, key), key))
-    unused = () if "POSTGRES_POSTGRES_PASSWORD" in json.dumps(at(running, "spec")) else UNUSED_KEYS
     for kind, name in workloads.references(running):
         if (new := by_name.get(f"{kind}/{name}")) and (kind == "ConfigMap" or has_passwords):
-            before, after = (mapping(at(one, "data")) for one in (kubectl.get(kind, name), new))
-            keys = [one for one in {**before, **after} if one not in unused]
-            yield from (f"{kind}/{name}: {key}" for key in keys if before.get(key) != after.get(key))
+            yield from (
+                f"{kind}/{name}: {key}" for key in changed_data(kubectl.get(kind, name), new, running)
+            )
+
+
+def changed_data(old: Object, new: Object, instances: Object) -> list[str]:
+    """Return the keys of a ConfigMap or Secret that change, except for a password that the instances do not get."""
+    unused = () if "POSTGRES_POSTGRES_PASSWORD" in json.dumps(at(instances, "spec")) else UNUSED_KEYS
+    before, after = mapping(old.get("data")), mapping(new.get("data"))
+    return [key for key in {**before, **after} if key not in unused and before.get(key) != after.get(key)]
 
 
 def _deleted(installed: str, objects: Sequence[Object]) -> list[str]:

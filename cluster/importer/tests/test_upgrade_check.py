@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from cluster.importer.upgrade_check import differences
+from cluster.importer.upgrade_check import changed_data, differences
 
 RESTARTED = "{annotations: {kubectl.kubernetes.io/restartedAt: now}}"
 A, B = "{name: A, value: hunter2}", "{name: B, value: b}"
@@ -25,3 +25,16 @@ A, B = "{name: A, value: hunter2}", "{name: B, value: b}"
 )
 def test_differences(old, new, keys):
     assert list(differences(yaml.safe_load(old), yaml.safe_load(new), "t")) == keys
+
+
+@pytest.mark.parametrize(
+    ("key", "variable", "counts"),
+    [
+        ("password", "OTHER", True),
+        ("postgres-password", "POSTGRES_POSTGRES_PASSWORD_FILE", True),
+        ("postgres-password", "OTHER", False),
+    ],
+)
+def test_a_new_password_counts_if_the_instances_get_it(key, variable, counts):
+    old, new = ({"data": {key: one, "repmgr-password": "same"}} for one in "ab")
+    assert changed_data(old, new, {"spec": {"env": [{"name": variable}]}}) == [key] * counts
