@@ -23,7 +23,7 @@ __all__ = ["STEPS", "folder_of", "printed", "refuse_foreign", "write_folder"]
 
 STEPS = "steps.md"
 TITLE = "# Steps that `kube-flask import` wrote"
-HOW = "Run the commands where you ran import. Each block stops at its first error, and can be repeated."
+HOW = "Run the commands where you ran import. Each block stops at its first error; fix the cause, and repeat it."
 PARENT = {"apiVersion": "v2", "name": "migration", "version": "1.0.0"}
 COPIED = ".copied-by-import"
 """Marks a copy of the old chart, which a later import may replace."""

@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from cluster.importer import old_objects
 from cluster.importer.databases import SUPERUSER, application_role
 from cluster.importer.delivery import Delivery
-from cluster.importer.gitops import ARGO_CD
 from cluster.importer.release import CHART
-from cluster.importer.step_commands import Commands, quoted
+from cluster.importer.step_commands import Commands, quoted, unless
 from synth.settings.published_images import published
 
 __all__ = ["TWO_PRIMARIES", "Section", "steps", "ways_back"]
@@ -19,13 +19,6 @@ TWO_PRIMARIES = (
     "Warning: these steps are still being tested with Bitnami's chart. Take a dump of the old database first."
 )
 CHART_ADDRESS = f"oci://registry-1.docker.io/bitnamicharts/{CHART}"
-KEPT = "secret,configmap,serviceaccount,networkpolicy,poddisruptionbudget,statefulset"
-"""What the old instances need to keep running, besides their Services."""
-HELM_KEEPS = {"helm.sh/resource-policy": "keep"}
-ARGO_CD_KEEPS = {
-    "argocd.argoproj.io/sync-options": "Prune=false",
-    "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
-}
 Part = str | list[str]
 
 
@@ -73,16 +66,14 @@ def _add(run: Commands) -> Iterator[Part]:
     )
     if not delivery.local:
         yield f"If `helm pull` fails, put the chart's .tgz into {delivery.folder}, and skip that command."
-    passwords = {} if delivery.is_gitops else run.save_passwords()
-    if passwords:
+    if passwords := _passwords(run):
         yield "Charts before 16 need their generated passwords as values, so the commands write those into files."
-    values = " ".join([run.reusing(delivery.values(1)), *(f"-f {file}" for file in passwords)])
     ignore = (
         f"printf '\\n%s\\n' {quoted(f'{delivery.folder.name}/')} >> {quoted(delivery.chart / '.helmignore')}"
     )
     copy = [] if delivery.is_in_place else [delivery.chart]
     yield [
-        _save_secrets(run),
+        old_objects.save_secrets(run),
         *passwords.values(),
         *_pull(run),
         *[ignore] * delivery.folder.resolve().is_relative_to(delivery.chart.resolve() / delivery.folder.name),
@@ -96,10 +87,18 @@ def _add(run: Commands) -> Iterator[Part]:
                 run.rollout(instances),
             ]
             if delivery.is_gitops
-            else run.upgrade(delivery.chart, values, checks=True)
+            else run.upgrade(delivery.chart, _first_values(run), checks=True)
         ),
         run.ha_move("--wait"),
     ]
+
+
+def _passwords(run: Commands) -> dict[str, str]:
+    return {} if run.delivery.is_gitops else run.save_passwords()
+
+
+def _first_values(run: Commands) -> str:
+    return " ".join([run.reusing(run.delivery.values(1)), *(f"-f {file}" for file in _passwords(run))])
 
 
 def _pull(run: Commands) -> list[str]:
@@ -107,13 +106,10 @@ def _pull(run: Commands) -> list[str]:
     delivery, release = run.delivery, run.delivery.release
     if delivery.local:
         return []
-    label = run.kubectl(
-        f"get statefulset {release.named('postgresql')} -o jsonpath='{{.metadata.labels.helm\\.sh/chart}}'"
-    )
     version = (
         release.version
         if re.fullmatch(r"\d+\.\d+\.\d+", release.version)
-        else f"\"$({label} | sed 's/.*-//')\""
+        else f"\"$({run.chart_label()} | sed 's/.*-//')\""
     )
     folder, chart = quoted(delivery.folder), quoted(delivery.old_chart)
     return [
@@ -132,6 +128,8 @@ def _switch(run: Commands) -> Iterator[Part]:
         else "The application then waits until the data is copied."
     )
     deliver = [
+        # Without the old pgpool, the forwarders are the Service's only pods.
+        run.rollout(f"deployment/{run.own('move-forwarder')}"),
         *run.edit("--apply", delivery.settings_edits(2), delivery.chart_edits(2)),
         run.synth(2),
         *(
@@ -162,25 +160,17 @@ def _remove(run: Commands) -> Iterator[Part]:
     delivery, release = run.delivery, run.delivery.release
     yield (
         "kube-flask takes over the old Service, and its pods restart one at a time. The old instances keep running "
-        "for the way back. Do not run `helm uninstall`."
+        "for the way back, but the objects of `extraDeploy` are deleted. From now on, run neither `helm uninstall` "
+        "nor `helm rollback` to a revision with the old chart."
     )
     if release.key:
         yield (
             "Some charts, such as Gitea's, derive their database settings only from an enabled subchart. If yours "
             "does, first write the same host, database, user and password into its own values."
         )
-    values, lock = run.saved("values.yaml"), delivery.chart / "Chart.lock"
-    # If the step is repeated, the release no longer has the old values.
-    save_values = f"{{ test -s {values} || {run.helm('get values', '-o yaml')} > {values}; }}"
-    keep = " ".join(f"{name}={value}" for name, value in _keeps(run).items())
+    lock = delivery.chart / "Chart.lock"
     yield [
-        run.ha_move("--json") + """ | grep -q '"phase": *"switched"'""",
-        run.kubectl(f"get {KEPT},service -l {release.labels} -o yaml > {run.saved('old-chart.yaml')}"),
-        *[save_values] * (not (release.key or delivery.is_gitops)),
-        run.kubectl(f"annotate --overwrite {KEPT} -l {release.labels} {keep}"),
-        run.kubectl(
-            f"annotate --overwrite service -l '{release.labels},app.kubernetes.io/component!=pgpool' {keep}"
-        ),
+        *old_objects.keep(run),
         *run.edit("--apply", delivery.settings_edits(3), delivery.chart_edits(3)),
         *[quoted("rm", "-f", lock)] * (delivery.adds_condition and lock.exists()),
         run.synth(3),
@@ -202,26 +192,9 @@ def _upgrade_without_old_chart(run: Commands) -> list[str]:
     return run.upgrade(delivery.delivered(3), values)
 
 
-def _keeps(run: Commands) -> dict[str, str]:
-    """Return the annotations with which an object outlasts its chart."""
-    by_tool = {ARGO_CD: ARGO_CD_KEEPS, "": HELM_KEEPS | ARGO_CD_KEEPS if run.delivery.pushes else HELM_KEEPS}
-    return by_tool.get(run.delivery.tool, HELM_KEEPS)
-
-
 def _clean_up(run: Commands) -> Iterator[Part]:
-    draft, release = run.delivery.draft, run.delivery.release
     yield "Wait until you have a backup from after the switch. This deletes the old volumes, and has no way back."
-    secret = draft.value(f"roles.{application_role(draft)}.secret_name")
-    owner = f"kube-flask/copy-of={draft.value('namespace')}/{secret}"
-    hand_over = (
-        f"label secret {secret} app.kubernetes.io/name-",
-        f"annotate --overwrite secret {secret} {owner}",
-    )
-    yield [
-        run.wait("delete", f"deployment/{run.own('move-forwarder')}"),
-        *(run.kubectl(one) for one in hand_over if secret),
-        run.kubectl(f"delete {KEPT},service,persistentvolumeclaim -l {release.labels}"),
-    ]
+    yield old_objects.delete(run)
 
 
 def _back_from_remove(run: Commands) -> Iterator[Part]:
@@ -239,6 +212,8 @@ def _back_from_remove(run: Commands) -> Iterator[Part]:
         old = run.reusing(delivery.old_values(3)) if release.key else f"--reset-values -f {values}"
         second = [*run.upgrade(delivery.chart, old, checks=True), *[f"rm {values}"] * (not release.key)]
     yield [
+        # The first upgrade leaves the old chart out, also if step 3 has not run or was already taken back.
+        *old_objects.keep(run),
         *run.edit("--undo", delivery.settings_edits(3)),
         run.synth(3, "--set", "move.keep_service=true"),
         *first,
@@ -248,16 +223,14 @@ def _back_from_remove(run: Commands) -> Iterator[Part]:
         *run.edit("--undo", delivery.chart_edits(3)),
         run.synth(2),
         *second,
-        run.kubectl(
-            f"annotate {KEPT},service -l {release.labels} " + " ".join(f"{one}-" for one in _keeps(run))
-        ),
+        old_objects.stop_keeping(run),
     ]
 
 
 def _back_from_switch(run: Commands) -> Iterator[Part]:
     delivery = run.delivery
     yield "The old database serves again. After the switch, `ha move reopen` copies the later writes back."
-    reopen = [_save_secrets(run), run.ha_move("reopen")]
+    reopen = [old_objects.save_secrets(run), run.ha_move("reopen")]
     deliver = [
         *run.edit("--undo", delivery.settings_edits(2), delivery.chart_edits(2)),
         run.synth(1),
@@ -267,13 +240,14 @@ def _back_from_switch(run: Commands) -> Iterator[Part]:
                 run.wait("jsonpath={.status.readyReplicas}", _old_pgpool(run)),
             ]
             if delivery.is_gitops
-            else run.upgrade(delivery.chart, run.reusing(delivery.old_values(2)))
+            else run.upgrade(delivery.chart, run.reusing(delivery.old_values(2)), checks=True)
         ),
         run.rollout(_old_pgpool(run)),
     ]
     if _new_names(run):
         # The old pgpool does not know the new user.
-        yield from (reopen, "Now give the application its old user and database again.", deliver)
+        is_open = run.ha_move("--json") + """ | grep -Eq '"phase": *"(reopened|stopped)"'"""
+        yield from (reopen, "Now give the application its old user and database again.", [is_open, *deliver])
     else:
         yield reopen + deliver
 
@@ -284,9 +258,19 @@ def _back_from_add(run: Commands) -> Iterator[Part]:
         "This removes kube-flask, but keeps its volumes. A second attempt therefore needs `ha move start` in step 1, "
         "and after a switch you first drop the copied databases there."
     )
+    yield "If kube-flask has never reached the old database, leave out `ha move stop`."
+    # Helm deletes only the objects of the last successful revision, so those of a failed step 1 would stay.
+    record = unless(
+        f"{run.helm('status')} | grep 'STATUS: deployed'",
+        run.upgrade(delivery.chart, _first_values(run), checks=True)[0],
+        run.helm("upgrade", quoted(delivery.chart), _first_values(run)),
+    )
     yield [
-        _save_secrets(run),
+        # Without the forwarders, only the old pgpool serves the application.
+        run.require("jsonpath={.status.readyReplicas}", _old_pgpool(run)),
+        old_objects.save_secrets(run),
         run.ha_move("stop"),
+        *[record] * (not delivery.is_gitops),
         run.kubectl(f"scale deployment/{forwarders} --replicas=0"),
         *[run.wait("delete", "pod -l kube-flask/move-forwarder")] * (not delivery.is_gitops),
         *run.edit("--undo", delivery.chart_edits(1)),
@@ -294,15 +278,9 @@ def _back_from_add(run: Commands) -> Iterator[Part]:
         *(
             [*run.push("Remove kube-flask"), run.wait("delete", f"deployment/{forwarders}")]
             if delivery.is_gitops
-            else run.upgrade(delivery.chart, run.reusing(delivery.old_values(1)))
+            else run.upgrade(delivery.chart, run.reusing(delivery.old_values(1)), checks=True)
         ),
     ]
-
-
-def _save_secrets(run: Commands) -> str:
-    return run.kubectl(
-        f"get secret -l {run.delivery.release.labels} -o yaml > {run.saved('old-secrets.yaml')}"
-    )
 
 
 def _old_pgpool(run: Commands) -> str:

@@ -40,7 +40,7 @@ def translate_services(draft: Draft) -> None:
         _size(draft, "backup.cronjob.storage.size", "backup.size")
         if not draft.release.text("backup.cronjob.storage.existingClaim"):
             draft.notes.append(
-                "Removing the chart deletes the volume with its dumps; copy those that you need."
+                "The chart's backups end in step 3. Step 4 deletes the volume with its dumps, so copy them."
             )
     else:
         draft.notes.append("There are no backups until you set `backup`; see docs/how-to/backups.md.")
@@ -55,7 +55,6 @@ def _storage(draft: Draft) -> None:
         draft.set("storage.class_name", text(name), key)
     if text(at(draft.release.values, "persistence.enabled")) == "false":
         draft.remark("persistence.enabled", "unsupported", "every instance has a persistent volume")
-        draft.notes.append("The chart has no volumes, so step 3 deletes the old data, and has no way back.")
 
 
 def _size(draft: Draft, source: str, setting: str, why: str = "") -> None:

@@ -14,7 +14,7 @@ from cluster.importer.delivery import Delivery
 from cluster.importer.step_files import SAVED
 from cluster.importer.values import nested, text
 
-__all__ = ["Commands", "quoted"]
+__all__ = ["Commands", "quoted", "unless"]
 
 TIMEOUT = "--timeout=10m"
 
@@ -22,6 +22,11 @@ TIMEOUT = "--timeout=10m"
 def quoted(*words: object) -> str:
     """Return words for a shell."""
     return shlex.join(str(one) for one in words)
+
+
+def unless(test: str, *commands: str) -> str:
+    """Return a command that runs others only if a test fails."""
+    return f"if ! {test}; then\n  " + " &&\n  ".join(commands) + "\nfi"
 
 
 @dataclass(frozen=True)
@@ -61,6 +66,15 @@ class Commands:
     def wait(self, condition: str, target: str) -> str:
         """Return the command that waits for a condition of an object."""
         return self.kubectl(f"wait {quoted(f'--for={condition}')} {target} {TIMEOUT}")
+
+    def require(self, condition: str, target: str) -> str:
+        """Return the command that fails at once unless an object exists and meets a condition."""
+        return self.kubectl(f"wait {quoted(f'--for={condition}')} {target} --timeout=0s")
+
+    def chart_label(self) -> str:
+        """Return the command that prints the name and version of the old instances' chart."""
+        instances = self.delivery.release.named("postgresql")
+        return self.kubectl(f"get statefulset {instances} -o jsonpath='{{.metadata.labels.helm\\.sh/chart}}'")
 
     def synth(self, step: int, *more: str) -> str:
         """Return the command that writes kube-flask's chart for a step."""
