@@ -120,10 +120,10 @@ def _edited_lines(content: str, node: Node | None, steps: Sequence[Step], change
     if not isinstance(node, MappingNode):
         return ""
     new, entry = _changed(old, steps[1:], change), _entry(node, steps[0])
-    indent, newline = " " * node.value[0][0].start_mark.column, "\r\n" if "\r\n" in content else "\n"
+    indent, newline = " " * int(node.value[0][0].start_mark.column), "\r\n" if "\r\n" in content else "\n"
     if entry and isinstance(old, MappingNode) and not old.flow_style and (name := _wrapper(new, old)):
         start, end = _line_end(content, entry[0].end_mark.index), _end(content, old)
-        inner = " " * old.value[0][0].start_mark.column + f"{name}:"
+        inner = " " * int(old.value[0][0].start_mark.column) + f"{name}:"
         return content[:start] + newline + inner + textwrap.indent(content[start:end], "  ") + content[end:]
     lines = yaml.serialize(under(str(steps[0]), new), allow_unicode=True, width=1000) if new else ""
     lines = (newline + indent).join(lines.splitlines()) or ("{}" if len(node.value) == 1 else "")
