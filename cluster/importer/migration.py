@@ -95,6 +95,8 @@ def _move(draft: Draft, databases: Mapping[str, str]) -> None:
     names = [key for key in ("fullnameOverride", "nameOverride") if release.text(key)][:1]
     why = "the application's host, which is kube-flask's once `move` is removed"
     draft.set("pgpool.extra_service", release.named("pgpool"), *names, why=why)
+    port_name = release.text("service.portName") or "postgresql"
+    draft.set("pgpool.extra_service_port_name", port_name, why="the name of that Service's port")
     host = f"{release.named('postgresql')}-headless.{draft.value('namespace')}.svc.{release.text('clusterDomain')}"
     key, port = draft.number("postgresql.containerPort", "postgresql.containerPorts.postgresql")
     words = [f"host={host}", *([f"port={port}"] if port != 5432 else []), f"user={release.superuser[0]}"]

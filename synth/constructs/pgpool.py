@@ -10,7 +10,7 @@ from synth.constructs.agent_pod import agent_pod
 from synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
 from synth.constructs.headless_service import add_headless_service
 from synth.constructs.metadata import object_metadata, selector, selector_labels
-from synth.constructs.move_forwarder import TARGET_PORT, add_move_forwarder, may_have_forwarders
+from synth.constructs.move_forwarder import add_move_forwarder, may_have_forwarders
 from synth.constructs.parts import as_usage_error
 from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
 from synth.constructs.pooler_services import (
@@ -99,9 +99,9 @@ def _add_extra_service(chart: Construct, settings: Settings) -> None:
     meta = k8s.ObjectMeta(
         name=name, namespace=meta.namespace, labels=meta.labels, annotations=meta.annotations
     )
-    # kube-proxy matches endpoints by the port's name. If that changed when this Service replaces the one of Bitnami's
-    # chart, connections would be refused until the endpoints have followed.
-    ports = _client_ports(TARGET_PORT) if name.endswith("-pgpool") else _client_ports()
+    # kube-proxy matches endpoints by the port's name. If that changed when this Service replaces another
+    # one, connections would be refused until the endpoints have followed.
+    ports = _client_ports(settings.pgpool.extra_service_port_name)
     k8s.KubeService(chart, "extra", metadata=meta, spec=_client_service(settings, ports))
 
 

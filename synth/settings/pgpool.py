@@ -106,6 +106,10 @@ class Pgpool:
         str, Text(SERVICE_NAME, "a Service's name, such as shop-postgresql-ha-pgpool", optional=True)
     ] = ""
     """The name of one more Service like `pgpool-rw`, for applications that keep their host name. It gets no prefix."""
+    extra_service_port_name: Annotated[str, Text(SERVICE_NAME, "a port's name, such as postgresql")] = (
+        "postgres"
+    )
+    """The name of its port 5432. Keep that of the Service it replaces, or connections are refused briefly."""
 
     def __post_init__(self) -> None:
         for one in ("source_ranges", "load_balancer_class"):
@@ -113,6 +117,8 @@ class Pgpool:
             require(self.service_type == "LoadBalancer" or not getattr(self, one), one, why)
         why = "has no effect without node_local; set that to true, or remove this"
         require(self.node_local or self.client_grace_s == Pgpool.client_grace_s, "client_grace_s", why)
+        why = "is the name of another port of that Service; choose another"
+        require(self.extra_service_port_name not in ("read", "pooled"), "extra_service_port_name", why)
         why = "is the same as cluster_ip; give each Service its own address"
         require(
             not self.cluster_ip or self.cluster_ip != self.read_only_cluster_ip, "read_only_cluster_ip", why

@@ -186,6 +186,7 @@ class PgpoolDict(TypedDict, total=False):
     cluster_ip: str
     read_only_cluster_ip: str
     extra_service: str
+    extra_service_port_name: str
 
 
 class TodoDict(TypedDict, total=False):

@@ -177,7 +177,9 @@ def test_the_forwarders_keep_their_port_and_policies_when_the_move_is_removed() 
         ("NetworkPolicy", "kube-flask-move-forwarder"),
     ):
         assert during[needed] == after[needed] != never.get(needed)
-    assert after["Service", "old-pgpool"]["ports"][0] == {
+    assert after["Service", "old-pgpool"]["ports"][0]["name"] == "postgres"
+    renamed = _pooler_objects(extra, "pgpool.extra_service_port_name=postgresql")
+    assert renamed["Service", "old-pgpool"]["ports"][0] == {
         "name": "postgresql",
         "port": 5432,
         "targetPort": "postgres",

@@ -34,7 +34,11 @@ def test_a_release_gets_its_move_and_keeps_its_names():
             }
         },
         "postgres": {"nodes": 3},
-        "pgpool": {"replicas": 2, "extra_service": "old-postgresql-ha-pgpool"},
+        "pgpool": {
+            "replicas": 2,
+            "extra_service": "old-postgresql-ha-pgpool",
+            "extra_service_port_name": "postgresql",
+        },
         "anti_affinity": "soft",
         "storage": {"size": "8Gi"},
         "move": {
