@@ -52,6 +52,11 @@ class Instance:
     is_streaming: bool = True
     session: Session = field(default=None, compare=False)  # type: ignore[assignment]
 
+    @property
+    def has_repmgrd(self) -> bool:
+        """Whether repmgrd runs. repmgr otherwise reports the pid -1, with which `kill` signals every process."""
+        return self.pid is not None and self.pid > 0
+
 
 @dataclass(frozen=True)
 class Node:
@@ -77,7 +82,7 @@ class Cluster:
     @property
     def missing(self) -> list[Node]:
         """The instances that have not answered, or whose repmgrd has not connected."""
-        running = {one.name for one in self.instances if one.pid}
+        running = {one.name for one in self.instances if one.has_repmgrd}
         return [node for node in self.nodes if node.name not in running]
 
 
@@ -150,7 +155,7 @@ def pause(scope: Scope, cluster: Cluster) -> None:
 def resume(cluster: Cluster) -> None:
     """Undo `pause` on the instances that have answered, however far it came."""
     for one in cluster.instances:
-        if one.pid:
+        if one.has_repmgrd:
             file = shlex.quote(one.config_file)
             run_shell(one.session, f"! grep -q '{MARK}$' {file} || sed -i '/{MARK}$/d' {file}")
             run_shell(one.session, f"kill -HUP {one.pid}")

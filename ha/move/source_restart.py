@@ -21,6 +21,7 @@ from ha.move.checks import Finding, ServerFacts
 from ha.move.context import ERRORS, STEP_S, Context
 from ha.move.scope import MoveError, Scope, Session, brief
 from ha.move.source import Source, servers
+from ha.move.source_disk import free_mb
 from ha.move.state import State
 from ha.move.switch import drain
 
@@ -34,14 +35,15 @@ GIVE_UP_S = 600.0
 """Failover is turned on again without an instance that has not answered for this long."""
 PARAMETERS = "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size') <> '-1'"
 PENDING = """
-SELECT format('the source''s parameter %s has changed, and the restart would apply that too. Undo the change', name)
-    FROM pg_settings WHERE pending_restart AND name <> 'wal_level'
-UNION ALL SELECT format('the source would not start with line %s of %s: %s', sourceline, sourcefile, error)
-    FROM pg_file_settings f WHERE error IS NOT NULL
-    AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND pending_restart)
+SELECT format('the restart would also apply this change of the source''s parameters, or fail on it: %s. Undo it',
+        concat_ws(' in ', coalesce(name, error), sourcefile || ', line ' || sourceline))
+    FROM pg_file_settings f WHERE error IS NOT NULL AND coalesce(name, error) !~ 'wal_level'
+    AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND source IN ('command line', 'override'))
 UNION ALL SELECT format('the source would not start with line %s of its pg_hba.conf: %s', line_number, error)
     FROM pg_hba_file_rules WHERE error IS NOT NULL
 """
+"""This reads the files, because pg_settings.pending_restart shows a change only after a reload, and may outlast it."""
+LOGICAL_SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'"
 PATHS = "SELECT setting || '/pg_ctl', current_setting('data_directory') FROM pg_config WHERE name = 'BINDIR'"
 STARTED = "SELECT pg_postmaster_start_time()"
 RESTART = """
@@ -132,12 +134,9 @@ def _alter(move: Context, admin: Session, name: str, value: str) -> None:
 
 def _limit_slots(move: Context, admin: Session) -> str:
     """Let replication slots keep WAL up to half of the free space, and return a clause that says so."""
-    [(_, data)] = admin.rows(PATHS)
-    admin.rows("CREATE TEMPORARY TABLE kube_flask_free (kb bigint)")
-    measure = f"df -Pk {shlex.quote(data)}/pg_wal/ | tail -n 1 | tr -s ' ' | cut -d ' ' -f 4"
-    admin.rows("COPY pg_temp.kube_flask_free FROM PROGRAM %s", (measure,))
-    [megabytes] = admin.column("SELECT least(max(kb) / 2048, 1 << 30) FROM pg_temp.kube_flask_free")
-    admin.rows("DROP TABLE pg_temp.kube_flask_free")
+    if (free := free_mb(admin, "pg_wal")) is None:
+        raise MoveError("cannot measure the source's free space; set its max_slot_wal_keep_size yourself")
+    megabytes = min(free // 2, 1 << 30)
     _alter(move, admin, "max_slot_wal_keep_size", f"{megabytes}MB")
     admin.rows("SELECT pg_reload_conf()")
     return f"; its replication slots keep at most {megabytes} MB of WAL, which is half of its free space"
@@ -275,7 +274,11 @@ def reset_parameters(move: Context, scope: Scope, state: State) -> State:
         return state
     source, state = move.locate(scope, state)
     admin = source.admin(scope, next(iter(state.databases.values())))
-    for name in state.altered:
-        admin.run("ALTER SYSTEM RESET {}", name)
-    admin.rows("SELECT pg_reload_conf()")
+    if slots := admin.column(LOGICAL_SLOTS):
+        # With such a slot, PostgreSQL refuses to start with a lower wal_level.
+        log.warning("move: the source keeps %s for its slot %s", " and ".join(state.altered), slots[0])
+    else:
+        for name in state.altered:
+            admin.run("ALTER SYSTEM RESET {}", name)
+        admin.rows("SELECT pg_reload_conf()")
     return move.save(replace(state, altered=[]))

@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from ha.move.repmgr import Cluster, Instance, Node, problems
-from ha.move.source_restart import settling_s
+from ha.move.source_restart import PENDING, settling_s
 from ha.move.state import State, next_step
+from ha.move.tests.servers import until
 
 PRIMARY, STANDBY = Instance("pg-0", is_primary=True, is_streaming=False), Instance("pg-1")
 NODES = [Node("pg-0", 1000, is_primary=True), Node("pg-1", 1001)]
@@ -19,6 +20,7 @@ NODES = [Node("pg-0", 1000, is_primary=True), Node("pg-1", 1001)]
         ([PRIMARY], NODES[:1], ""),
         ([PRIMARY], NODES, "WHERE node_id = 1001"),
         ([PRIMARY, replace(STANDBY, pid=None)], NODES, "pg-1 or its repmgrd does not answer"),
+        ([PRIMARY, replace(STANDBY, pid=-1)], NODES, "pg-1 or its repmgrd does not answer"),
         ([PRIMARY, replace(STANDBY, is_streaming=False)], NODES, "pg-1 does not replicate"),
         ([PRIMARY, replace(STANDBY, is_primary=True)], NODES, "runs pg-0 and pg-1 as primary"),
         ([PRIMARY], [Node("pg-0", 1000)], "its repmgr lists no instance"),
@@ -52,3 +54,34 @@ def test_failover_stays_off_until_dns_has_recovered_from_a_slow_restart(down_s, 
 def test_any_primary_turns_failover_on_again_before_it_does_anything_else(phase):
     state = State("move", {"shop": "shop"}, phase, failover_off_until=1.0)
     assert next_step(state, state.databases, "", has_copy=False) == "resume"
+
+
+@pytest.mark.full
+def test_another_changed_parameter_forbids_the_restart_until_it_is_undone(move):
+    source = move.source
+    source.sql("ALTER SYSTEM SET wal_level = replica")
+    source.sql("ALTER SYSTEM SET work_mem = '5MB'")
+    source.sql("ALTER SYSTEM SET port = 1")
+    assert source.sql(PENDING) == []
+    source.sql("ALTER SYSTEM SET huge_pages = on")
+    [(before_a_reload,)] = source.sql(PENDING)
+    assert "huge_pages in " in before_a_reload
+    source.sql("SELECT pg_reload_conf()")
+    until(lambda: source.sql("SHOW work_mem") == [("5MB",)])
+    assert source.sql(PENDING) == [(before_a_reload,)]
+    source.sql("ALTER SYSTEM RESET huge_pages")
+    assert source.sql(PENDING) == []
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_slot", [False, True])
+def test_the_source_keeps_wal_level_only_for_another_logical_slot(move, has_slot):
+    source = move.source
+    source.sql("ALTER SYSTEM SET wal_level = logical")
+    if has_slot:
+        source.sql("SELECT pg_create_logical_replication_slot('other', 'pgoutput')")
+    move.tick()
+    move.context.save(replace(move.context.state, altered=["wal_level"]))
+    move.mover.command("stop")
+    move.run_until(lambda status: status["finished"])
+    assert ("wal_level" in (source.folder / "data" / "postgresql.auto.conf").read_text()) == has_slot
