@@ -179,7 +179,8 @@ class Context:
         login = Source(
             state.name, move["user"], self.platform.source_password(), move["port"], move["sslmode"]
         )
-        return replace(login, address=state.address, probe_role=move.get("probe_role", ""))
+        probe_role = state.probe_role or move.get("probe_role", "")
+        return replace(login, address=state.address, probe_role=probe_role)
 
     @property
     def domain(self) -> str:

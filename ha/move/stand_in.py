@@ -61,7 +61,7 @@ def open_roles(admin: Session, closed: Collection[str], probe_role: str) -> list
     return [one for one in source_fence.login_roles(admin, closed) if not (is_harmless and one == probe_role)]
 
 
-def install(scope: Scope, source: Source, databases: Collection[str]) -> None:
+def install(scope: Scope, source: Source, databases: Collection[str], closed: Collection[str]) -> None:
     """Replace the closed probe role with its stand-in, unless that is done. Raises MoveError."""
     admins = [source.admin(scope, one) for one in databases]
     admin, role, original = admins[0], source.probe_role, original_name(source.probe_role)
@@ -69,9 +69,10 @@ def install(scope: Scope, source: Source, databases: Collection[str]) -> None:
         return
     if not admin.rows(ROLE, (GROUP,)):
         admin.rows(f"CREATE ROLE {GROUP}")
-    # The comparison at the switch is still reading, and the original role must need no more than its name back.
-    for member in (role, *([source.name] if admin.rows(ROLE, (source.name,)) else [])):
-        admin.run("GRANT {} TO {}", GROUP, member)
+    # The comparison at the switch is still reading, and an operator may give the closed roles LOGIN by hand.
+    for member in (*closed, source.name):
+        if admin.rows(ROLE, (member,)):
+            admin.run("GRANT {} TO {}", GROUP, member)
     for one in admins:
         _transfer(one, None, GROUP)
         if left := one.column(PRIVILEGES, (None,)):

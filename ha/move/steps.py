@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import secrets
 import time
+from contextlib import suppress
 from dataclasses import replace
 
 from ha.base.process import back_off_s
@@ -33,7 +34,11 @@ def run_step(move: Context, scope: Scope) -> list[str]:
         state, move.config["databases"], memory.lineage, has_copy=memory.replica is not None
     )
     if step == "claim" or state is None:
-        return _claim(move, scope)
+        blockers = _claim(move, scope)
+        if blockers and state and state.phase != "switched":
+            with suppress(MoveError):
+                _track_source(move, scope, state)
+        return blockers
     if step == "wait":
         return [RESTORED] if states.is_restored(state, memory.lineage) else _track_source(move, scope, state)
     if step in ("check", "follow"):
@@ -222,7 +227,8 @@ def reopen(move: Context, scope: Scope, state: State) -> list[str]:
     # This write fails on a former primary, whose successor may have switched.
     source, state = move.locate(scope, move.save(state))
     theirs = list(state.databases.values())
-    if state.phase == "reopened":
+    # After a restore, `ha move stop` may undo a switch that the state lacks.
+    if state.phase != "switching":
         stand_in.remove(scope, source, theirs)
     source_fence.reopen(scope, source.admin(scope, theirs[0]), state.name, state.closed, theirs)
     move.save(replace(state, phase="following" if state.phase == "switching" else state.phase, closed=[]))
@@ -236,6 +242,8 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
     """After the switch: record the comparison, remove the move's objects, and keep the source closed."""
     memory = move.memory
     move.forget_replica()
+    if not state.probe_role and move.config.get("probe_role") in state.closed:
+        state = move.save(replace(state, probe_role=move.config["probe_role"]))
     if state.is_loaded:
         move.target.unsubscribe(scope, state.databases)
         if memory.final_comparison and memory.final_comparison.is_running:
@@ -259,7 +267,7 @@ def _guard_source(move: Context, scope: Scope, source: Source, state: State) -> 
     blockers = _keep_source_closed(scope, source, state)
     move.memory.is_source_closed = not blockers
     if not blockers and source.probe_role in state.closed:
-        stand_in.install(scope, source, list(state.databases.values()))
+        stand_in.install(scope, source, list(state.databases.values()), state.closed)
     return blockers
 
 

@@ -1,6 +1,7 @@
 """The source's probes keep passing after the switch, while the application's password lets nobody write there."""
 
 from contextlib import closing
+from dataclasses import replace
 
 import psycopg2
 import pytest
@@ -105,7 +106,9 @@ def test_one_grant_opens_the_source_without_the_mover(probed):
     probed.until_ready()
     probed.switch()
     by_hand = f"GRANT {stand_in.original_name('shop')} TO shop; ALTER DATABASE shop RESET ALL"
-    probed.source.sql(by_hand, "postgres")
+    probed.source.sql(f"{by_hand}; ALTER ROLE report LOGIN", "postgres")
+    with closing(probed.source.log_in("report")) as session:
+        assert rows(session, "SELECT has_schema_privilege('public', 'USAGE')") == [(True,)]
     with closing(probed.source.log_in()) as session:
         rows(session, "INSERT INTO ledger DEFAULT VALUES; CREATE TABLE later AS SELECT 1")
     assert "BOTH sides" in probed.tick()["blockers"][0]
@@ -146,3 +149,25 @@ def test_probes_that_log_in_as_the_administrator_do_not_block_the_switch(probed)
     with log_in() as probe:
         assert "read-only" in refusal(lambda: rows(probe, WRITES[0]))
     assert (ids(probed.source), probed.source.is_open) == ({1}, False)
+
+
+@pytest.mark.parametrize("later", ["", "report"])
+def test_the_stand_in_is_remembered_when_the_setting_changes(probed, later):
+    probed.until_ready()
+    probed.switch()
+    probed.config["probe_role"] = later
+    probed.epoch += 1
+    assert (probed.tick()["blockers"], probed.mover.outcome()) == ([], {"switched": True})
+    probed.mover.command("reopen")
+    probed.run_until(lambda status: status["finished"])
+    assert (write(probed.source, WRITES[0]), probed.source.sql(LEFTOVERS)) == ("", [])
+
+
+def test_stop_removes_the_stand_in_of_a_switch_that_a_restored_state_lacks(probed):
+    probed.until_ready()
+    probed.switch()
+    probed.context.save(replace(probed.context.state, phase="switching", probe_role=""))
+    probed.lineage = "restored"
+    probed.mover.command("stop")
+    probed.run_until(lambda status: status["finished"])
+    assert (write(probed.source, WRITES[0]), probed.source.sql(LEFTOVERS)) == ("", [])
