@@ -252,7 +252,7 @@ def _commit(
     scope.limit(None)
     switched = replace(state, phase="switched", switched_at=time.time(), timeline=replica.source.timeline)
     move.memory.is_source_closed = True
-    move.save(replace(switched, schemas=fingerprints(replica.databases)), open_roles=True)
+    move.save(replace(switched, schemas=fingerprints(replica.databases), failed_pause=""), open_roles=True)
     return switch, began
 
 

@@ -102,7 +102,9 @@ class Mover:
             "tried": self._move.has_passed_trial,
             "pause_s": memory.trial.seconds if memory.trial and self._move.pauses else None,
             "paused_s": None if (since := memory.paused_at) is None else round(time.monotonic() - since),
-            "failed_pause": state.failed_pause if state and memory.paused_at is None else "",
+            "failed_pause": state.failed_pause
+            if state and self._move.pauses and memory.paused_at is None
+            else "",
             "switch_declared": memory.switches,
             "blockers": [*memory.blockers, *filter(None, [memory.switch_error])],
             "notes": list(

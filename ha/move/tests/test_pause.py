@@ -293,3 +293,15 @@ def test_a_source_that_needs_a_restart_gets_one_trial_without_rows(move, monkeyp
     assert move.context.state.copies == 1
     assert "CREATE ROLE kube_flask" not in move.source.log
     assert "COPY " not in move.source.log
+
+
+def test_a_failed_pause_does_not_count_once_the_move_replicates(move, monkeypatch):
+    move.config["pause"] = True
+    move.source.sql(LEDGER)
+    move.until_ready()
+    at_step(move, monkeypatch, "loaded", lambda: lose_locks(move))
+    assert attempt(move)["failed_pause"]
+    move.config["pause"] = False
+    move.epoch += 1
+    assert move.until_ready()["failed_pause"] == ""
+    assert (move.switch()["equal"], move.context.state.failed_pause) == (True, "")
