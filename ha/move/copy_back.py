@@ -13,22 +13,30 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
+import psycopg2
+
 from ha.move import catalog, large_objects, schema_dump
 from ha.move.catalog import Table
 from ha.move.compare import differing_buckets, read_both
 from ha.move.initial_copy import copy_sequences
 from ha.move.replica import Database
 from ha.move.scope import MoveError, Scope, Session, quoted
+from ha.move.snapshot_copy import round_floats
 from ha.move.source import Source, create_reader, remove_objects
+from ha.move.source_disk import free_mb
 from ha.move.state import State
 from ha.move.target import Target
 
-__all__ = ["WITH_A_DUMP", "CopyBack", "fingerprints"]
+__all__ = ["STANDBYS_S", "WITH_A_DUMP", "CopyBack", "fingerprints"]
 
 WITH_A_DUMP = (
     "Go back with a dump (docs/how-to/move.md), or leave them here with `ha move reopen --without-copy`"
 )
+STANDBYS_S = 600.0
+"""The time in which the source's standbys must have the copied rows, so that its failover cannot lose them."""
 CHUNK_BYTES = 1 << 16
+SIZE_MB = "SELECT coalesce(sum(pg_total_relation_size(one)), 0)::bigint >> 20 FROM unnest(%s::regclass[]) one"
+WAL_MB = "SELECT setting::int FROM pg_settings WHERE name = 'max_wal_size'"
 SCHEMAS = "SELECT nspname FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$)'"
 
 
@@ -82,11 +90,24 @@ class CopyBack:
         self.target.create_roles(self.scope, ())
         writers = {ours: source.reader(self.scope, theirs) for ours, theirs in self.state.databases.items()}
         count = sum(self._copy_database(source, ours, writer) for ours, writer in writers.items())
-        for writer in writers.values():
-            writer.rows("COMMIT")
+        self._commit(writers.values())
         self.scope.close(*writers.values())
         self._drop_roles()
         return count
+
+    def _commit(self, writers: Iterable[Session]) -> None:
+        """Commit within STANDBYS_S, because a source that lacks its synchronous standby would wait for ever."""
+        self.report("committing on the source")
+        self.scope.limit(STANDBYS_S)
+        try:
+            for writer in writers:
+                writer.rows("COMMIT")
+        except psycopg2.Error as error:
+            if self.scope.is_interrupted:
+                raise MoveError("the source's synchronous standbys have not acknowledged the copy") from error
+            raise
+        finally:
+            self.scope.limit(None)
 
     def _admin(self) -> Session:
         return self.source.admin(self.scope, next(iter(self.state.databases.values())))
@@ -107,9 +128,11 @@ class CopyBack:
         reader, parameters = self.target.reader(self.scope, ours), source.session_values(self.scope, theirs)
         writer.rows("BEGIN")
         differing = self._differing(f"{ours}: comparing rows", writer, reader, tables)
+        _require_space(there, here, differing)
         for number, table in enumerate(differing):
             self.report(f"{ours}: copying back: {number} of {len(differing)} tables")
             _replace_rows(reader, writer, table, parameters)
+        round_floats(source, writer, reader)
         if differing and (left := self._differing(f"{ours}: comparing rows again", writer, reader, tables)):
             raise MoveError(f"the rows of {left[0]} still differ after the copy; something else writes to it")
         copy_sequences(reader, writer, sequences)
@@ -122,6 +145,17 @@ class CopyBack:
             self.report(f"{step}: {number} of {len(tables)} tables")
             found += [table] if differing_buckets(*read_both(there, here, table)) else []
         return found
+
+
+def _require_space(there: Session, here: Session, tables: Sequence[Table]) -> None:
+    """Raise MoveError unless the source can hold these tables once more, because the deleted rows stay until VACUUM."""
+    [size] = here.column(SIZE_MB, ([table.sql for table in tables],))
+    needed = size + min(size, there.column(WAL_MB)[0])
+    if (free := free_mb(there, "base")) is not None and needed > free:
+        raise MoveError(
+            f"the changed tables and their WAL need {needed} MB on the source, which has {free} MB free."
+            " Enlarge its volumes"
+        )
 
 
 def _let_write(admin: Session, role: str, tables: Iterable[Table], sequences: Iterable[str]) -> None:

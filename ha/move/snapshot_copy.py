@@ -13,9 +13,9 @@ from ha.move.compare import differing_buckets, read_both
 from ha.move.initial_copy import InitialCopy, copy_sequences, import_snapshot
 from ha.move.replica import Database, Replica
 from ha.move.scope import Job, MoveError, Scope, Session
-from ha.move.source import let_read
+from ha.move.source import Source, let_read
 
-__all__ = ["SnapshotCopy"]
+__all__ = ["SnapshotCopy", "round_floats"]
 
 SHORTEST_FLOATS, ROUND_FLOATS = 12, "SET extra_float_digits = 0"
 """Before that version, an exact float has another text. Rounded to 15 digits, it has the same in all versions."""
@@ -85,14 +85,19 @@ class SnapshotCopy(Replica):
     def _compare_rows(self, scope: Scope, database: Database, snapshot: str) -> None:
         there, here = self.source.reader(scope, database.theirs), self._target.reader(scope, database.ours)
         copy_sequences(there, here, database.sequences)
-        if self.source.major < SHORTEST_FLOATS:
-            there.rows(ROUND_FLOATS)
-            here.rows(ROUND_FLOATS)
+        round_floats(self.source, there, here)
         for number, table in enumerate(database.tables):
             self._report(database.ours, f"comparing rows: {number} of {len(database.tables)} tables")
             if _differs(there, here, table, snapshot):
                 raise MoveError(f"database {database.ours}: the rows of {table} differ")
         scope.close(there, here)
+
+
+def round_floats(source: Source, *sessions: Session) -> None:
+    """Let these sessions print floats alike, if the source's version needs that. Do not copy rows with them."""
+    if source.major < SHORTEST_FLOATS:
+        for session in sessions:
+            session.rows(ROUND_FLOATS)
 
 
 def _differs(there: Session, here: Session, table: Table, snapshot: str) -> bool:

@@ -10,9 +10,10 @@ from __future__ import annotations
 import logging
 from dataclasses import replace
 
+from ha.base.twin_logins import TWINNED, twin
 from ha.move import source_fence, stand_in
 from ha.move.context import ERRORS, Context
-from ha.move.copy_back import CopyBack
+from ha.move.copy_back import STANDBYS_S, CopyBack
 from ha.move.scope import MoveError, Scope, brief
 from ha.move.source import Source
 from ha.move.state import State
@@ -22,8 +23,9 @@ __all__ = ["begin", "close_here", "why_not_copied"]
 log = logging.getLogger("ha.move")
 HOLD_S = 600.0
 """Clients wait this long at most, and then get errors until the copy has ended."""
-STANDBYS_S = 600.0
-"""The time in which the source's standbys must have the copied rows, so that its failover cannot lose them."""
+PLATFORM_ROLES = [name for role in TWINNED for name in (role, twin(role))]
+"""These, and the roles that start with kube_flask, have what PUBLIC has, but do not write to the moved databases."""
+PREPARED = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()"
 
 
 def why_not_copied(state: State, *, is_source_open: bool) -> str:
@@ -36,7 +38,11 @@ def why_not_copied(state: State, *, is_source_open: bool) -> str:
 def begin(move: Context, scope: Scope, state: State, *, copies: bool) -> str:
     """Record the request, unless it is known to fail. The next step carries it out. Raises one of ERRORS."""
     source, state = move.locate(scope, state)
+    # Since the switch, roles may have been declared, and others removed.
+    roles = {*move.target.open_roles(scope, state.roles), *move.logins(state)}
+    state = replace(state, roles=sorted(roles))
     if copies:
+        _require_no_writers(move, scope, state)
         _copy_back(move, scope, source, state).check()
     begun = replace(state, phase="reopening", copies_back=copies, failed_reopen="")
     # In this phase the route leads to the source, which is still closed.
@@ -81,6 +87,7 @@ def _close_and_copy(move: Context, scope: Scope, state: State) -> State:
     move.save(state)
     move.announce("target closed")
     if state.copies_back:
+        _require_no_writers(move, scope, state)
         count = _copy_back(move, scope, source, state).run()
         log.info("move: copied %d tables back to the source", count)
         move.memory.step = "waiting until the source's standbys have the copy"
@@ -92,6 +99,21 @@ def _close_and_copy(move: Context, scope: Scope, state: State) -> State:
         if now.timeline != source.timeline:
             raise MoveError("the source has failed over during the copy")
     return state
+
+
+def _require_no_writers(move: Context, scope: Scope, state: State) -> None:
+    """Raise MoveError if closing the declared roles leaves a way to write here, because the source would lack that."""
+    for database in state.databases:
+        here = move.target.admin(scope, database)
+        found = source_fence.open_writers(here, [*state.roles, *PLATFORM_ROLES])
+        if writers := [one for one in found if not one.lstrip('"').startswith("kube_flask")]:
+            raise MoveError(
+                f"the role {writers[0]} could still write to {database} here after the copy. Declare it in `roles`,"
+                f" or run here: ALTER ROLE {writers[0]} NOLOGIN"
+            )
+        if prepared := here.column(PREPARED):
+            raise MoveError(f"commit or roll back the prepared transaction {prepared[0]} in {database} here")
+        scope.close(here)
 
 
 def _copy_back(move: Context, scope: Scope, source: Source, state: State) -> CopyBack:

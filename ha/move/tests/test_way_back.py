@@ -10,6 +10,8 @@ import pytest
 
 from e2e.clients.page import sections
 from ha.commands.move import report
+from ha.databases.declared import Database, Role
+from ha.move import copy_back
 from ha.move.scope import MoveError
 from ha.move.tests.servers import refusal, until
 from ha.move.tests.test_after_the_switch import application
@@ -178,3 +180,57 @@ def test_a_session_here_cannot_write_afterwards_and_the_move_can_begin_again(swi
     switched.mover.command("start")
     switched.until_ready()
     assert (switched.switch()["equal"], ids(switched.target)) == (True, {1, 2})
+
+
+def test_a_role_that_came_after_the_switch_cannot_write_behind_the_copy(switched):
+    target = switched.target
+    target.sql("CREATE ROLE late LOGIN IN ROLE shop; DROP ROLE report")
+    target.sql('CREATE USER monitor; CREATE USER "kube_flask.lookup"; GRANT INSERT ON ledger TO PUBLIC')
+    with pytest.raises(MoveError, match="the role late could still write"):
+        switched.mover.command("reopen")
+    roles = {name: Role(databases=("shop",)) for name in ("shop", "late")}
+    switched.declared = replace(switched.declared, roles=roles)
+    application(target, "BEGIN; INSERT INTO ledger DEFAULT VALUES; PREPARE TRANSACTION 'open'")
+    with pytest.raises(MoveError, match="the prepared transaction 'open'"):
+        switched.mover.command("reopen")
+    target.sql("COMMIT PREPARED 'open'")
+    assert (reopen(switched)["phase"], ids(switched.source)) == ("reopened", {1, 2, 3})
+    assert target.sql("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'late'") == [(False,)]
+
+
+def test_a_source_without_its_synchronous_standby_leaves_the_applications_here(switched, monkeypatch):
+    monkeypatch.setattr(copy_back, "STANDBYS_S", 1.0)
+    switched.source.sql("ALTER SYSTEM SET synchronous_standby_names = 'gone'", "postgres")
+    switched.source.sql("SELECT pg_reload_conf()")
+    assert "have not acknowledged" in reopen(switched)["failed_reopen"]
+    assert open_sides(switched) == (False, True)
+
+
+def test_floats_return_exactly(move):
+    move.config["pause"] = True
+    application(move.source, "CREATE TABLE prices (price float8); INSERT INTO prices VALUES (0.3)")
+    move.until_ready()
+    move.switch()
+    application(move.target, "UPDATE prices SET price = 0.1::float8 + 0.2::float8")
+    assert reopen(move)["failed_reopen"] == ""
+    assert move.source.sql("SELECT price = 0.1::float8 + 0.2::float8 FROM prices") == [(True,)]
+
+
+def test_the_clients_follow_the_sources_failover_although_another_database_is_declared(switched):
+    reopen(switched)
+    switched.config["databases"] = {"shop": "shop", "more": "more"}
+    databases = {**switched.declared.databases, "more": Database("shop")}
+    switched.declared = replace(switched.declared, databases=databases)
+    switched.context.save(replace(switched.context.state, address="127.0.0.2"))
+    assert "not empty here" in switched.tick()["blockers"][0]
+    assert switched.mover.route()["address"] == "127.0.0.1"
+
+
+def test_a_copy_that_would_fill_the_sources_volume_is_not_begun(switched, monkeypatch):
+    application(
+        switched.target, "INSERT INTO ledger (note) SELECT repeat('x', 999) FROM generate_series(1, 3000)"
+    )
+    measure = copy_back.free_mb
+    monkeypatch.setattr(copy_back, "free_mb", lambda *where: min(measure(*where), 2))
+    assert "which has 2 MB free" in reopen(switched)["failed_reopen"]
+    assert (open_sides(switched), "DELETE FROM ONLY" in switched.source.log) == ((False, True), False)
