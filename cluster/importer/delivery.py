@@ -2,7 +2,8 @@
 
 kube-flask becomes a subchart of the chart that is installed. That chart keeps its place and its values, so its pod
 template cannot change. Only Flux needs a parent for postgresql-ha: it writes the commit into the version of the topmost
-chart, and postgresql-ha writes its version into the labels of its pods.
+chart, and postgresql-ha writes its version into the labels of its pods. That parent is named postgresql-ha too, and
+stays for good, because Flux uninstalls a release whose chart gets another name.
 """
 
 from __future__ import annotations
@@ -94,6 +95,11 @@ class Delivery:
         return self.tool == FLUX and not self.release.key
 
     @property
+    def key(self) -> str:
+        """The key of postgresql-ha's values from step 1; empty if the chart then has no parent."""
+        return CHART if self.is_wrapped else self.release.key
+
+    @property
     def is_in_place(self) -> bool:
         """Whether the steps change the user's own chart, instead of a copy."""
         return bool(
@@ -113,11 +119,11 @@ class Delivery:
     def own_chart(self, step: int) -> Path:
         """Return the folder to which synth writes in a step. Without a parent, it is the whole release in the end."""
         name = "-".join(filter(None, [self.draft.value("name"), "kube-flask"]))
-        return (self.chart if step < 3 or self.release.key else Path()) / "charts" / name
+        return (self.chart if step < 3 or self.key else Path()) / "charts" / name
 
     def delivered(self, step: int) -> Path:
         """Return the chart of the release after a step."""
-        return self.chart if step < 3 or self.release.key else self.own_chart(step)
+        return self.chart if step < 3 or self.key else self.own_chart(step)
 
     @property
     def obstacle(self) -> str:
@@ -144,7 +150,7 @@ class Delivery:
 
     def values(self, step: int) -> dict[str, Any]:
         """Return the chart's values that a step sets. None of them reaches the instances' pod template."""
-        old, key = self.release.values, CHART if self.is_wrapped else self.release.key
+        old, key = self.release.values, self.key
         found: dict[str, Any] = {}
         if step == 1 and text(at(old, "pgpool.networkPolicy.allowExternalEgress")) == "false":
             # The forwarders have the old pgpool's labels, and must reach the pooler pods.
@@ -153,7 +159,9 @@ class Delivery:
             found["pgpool.replicaCount"] = 0
             if is_on(at(old, f"{RETENTION}.enabled")):
                 found[f"{RETENTION}.whenDeleted"] = "Retain"
-        if step == 3 and self.release.key:
+        if step == 3 and self.is_wrapped:
+            return {f"{CHART}.enabled": False}
+        if step == 3 and key:
             return {
                 text(self._dependency[1].get("condition")).split(",")[0].strip() or f"{key}.enabled": False
             }
@@ -207,10 +215,9 @@ class Delivery:
             found.append(Edit(str(self.chart / "Chart.yaml"), set=condition))
         if self.tool:
             found += self._argo_cd(step) if self.tool == ARGO_CD else self._flux(step)
-        if self.release.key and not self._manifest_values(step):
-            found.append(
-                Edit(str(self.release.values_file or self.chart / "values.yaml"), set=self.values(step))
-            )
+        if self.key and not self._manifest_values(step):
+            given = None if self.is_wrapped else self.release.values_file
+            found.append(Edit(str(given or self.chart / "values.yaml"), set=self.values(step)))
         return [one for one in found if one.set or one.remove or one.nest]
 
     def _manifest_values(self, step: int) -> dict[str, Any]:
@@ -219,7 +226,7 @@ class Delivery:
         A values file of the chart is the better place, because it arrives together with the new templates.
         """
         declared, values = self.release.declared, self.values(step)
-        if not declared:
+        if not declared or (self.is_wrapped and step == 3):
             return {}
         has_file = self.is_in_place and declared.is_in_git and self.release.key and not declared.secrets
         is_overridden = any(at(declared.values, key) is not None for key in values)
@@ -296,11 +303,6 @@ class Delivery:
                 yield from (self._edit(file, remove=gone) for file in dict.fromkeys(last))
             yield self._edit(last[-1], set={f"spec.chart.spec.{name}": value for name, value in spec.items()})
             yield from self._nested_values(manifests) if self.is_wrapped else ()
-        if step == 3 and self.is_wrapped:
-            yield from (
-                self._edit(file, remove=["spec.values", "spec.valuesFrom"]) for file in dict(manifests)
-            )
-            yield self._edit(last[-1], set={"spec.chart.spec.chart": f"./{self._path(step)}"})
         yield self._edit(
             manifests[-1][0],
             set={f"spec.values.{key}": one for key, one in self._manifest_values(step).items()},
@@ -340,6 +342,8 @@ class Delivery:
             yield f"The steps edit the {self.tool}. If nothing applies it from Git, apply it after each push."
         if self.tool == ARGO_CD:
             yield "Step 3 needs a sync with pruning. Argo CD asks you to confirm the pruning on a way back."
+        if at(spec, "upgrade.remediation.strategy") == "uninstall":
+            yield "Before step 1, remove upgrade.remediation.strategy, or a failed step uninstalls the old database."
         whole = [one for one in items(spec.get("valuesFrom")) if not at(one, "targetPath")]
         for one in whole if self.is_wrapped else ():
             yield (

@@ -24,7 +24,8 @@ __all__ = ["STEPS", "folder_of", "printed", "refuse_foreign", "write_folder"]
 STEPS = "steps.md"
 TITLE = "# Steps that `kube-flask import` wrote"
 HOW = "Run the commands where you ran import. Each block stops at its first error; fix the cause, and repeat it."
-PARENT = {"apiVersion": "v2", "name": "migration", "version": "1.0.0"}
+PARENT = {"apiVersion": "v2", "name": CHART, "version": "1.0.0"}
+"""Flux uninstalls a release whose chart gets another name."""
 COPIED = ".copied-by-import"
 """Marks a copy of the old chart, which a later import may replace."""
 
@@ -75,12 +76,13 @@ def _chart(delivery: Delivery) -> dict[Path, bytes]:
         version = delivery.release.version
         pinned = version if re.fullmatch(r"\d+\.\d+\.\d+", version) else "*"
         dependencies = [
-            {"name": CHART, "version": pinned},
+            {"name": CHART, "version": pinned, "condition": f"{CHART}.enabled"},
             {"name": delivery.own_chart(1).name, "version": "*"},
         ]
         found[delivery.chart / "Chart.yaml"] = yaml.safe_dump(
             PARENT | {"dependencies": dependencies}
         ).encode()
+        found[delivery.chart / "values.yaml"] = yaml.safe_dump({CHART: {"enabled": True}}).encode()
     return found
 
 

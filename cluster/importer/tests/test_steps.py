@@ -251,6 +251,7 @@ def test_a_helm_release_gets_a_parent_chart():
     assert read("migration/chart/Chart.yaml", "dependencies")[0] == {
         "name": "postgresql-ha",
         "version": "14.3.7",
+        "condition": "postgresql-ha.enabled",
     }
     edit(steps, ADD, SWITCH)
     spec = read("db.yaml", "spec")
@@ -258,6 +259,10 @@ def test_a_helm_release_gets_a_parent_chart():
     assert spec["valuesFrom"][0]["targetPath"] == "postgresql-ha.postgresql.repmgrPassword"
     assert at(spec, "chart.spec.chart") == "./migration/chart"
     edit(steps, REMOVE)
-    assert list(read("db.yaml", "spec")) == ["chart"]
+    # Flux uninstalls a release whose chart gets another name.
+    assert (read("db.yaml", "spec"), read("migration/chart/Chart.yaml", "name")) == (spec, "postgresql-ha")
+    assert read("migration/chart/values.yaml", "postgresql-ha.enabled") is False
+    assert "--out migration/chart/charts/kube-flask" in steps[REMOVE]
     edit(steps, *(f"Way back from step {one}" for one in (3, 2, 1)))
     assert Path("db.yaml").read_text() == HELM_RELEASE
+    assert read("migration/chart/values.yaml", "postgresql-ha.enabled") is True
