@@ -23,7 +23,7 @@ from ha.corruption.verify_copy import CorruptCopy, invalid_files
 from ha.postgres.cloning.clone import Abandoned, fetch, fetch_standby
 from ha.postgres.cloning.clone_replay import replay_to_primary
 from ha.postgres.cloning.source_queries import checkpoint_source
-from ha.postgres.data_directory import Volume
+from ha.postgres.data_directory import Volume, tablespaces_of
 from ha.postgres.monitoring.status import Answers, NodeStatus
 from ha.quorum.record import Epoch, Record
 
@@ -72,6 +72,16 @@ def next_source(
     leader = answers.get(primary)
     order = [*others, primary] if leader and leader.corrupt else [primary, *others]
     return next((source for source in order if source not in failed), None)
+
+
+def _require_no_tablespace_in_pgdata(volume: Volume) -> None:
+    """Raise OSError if the replay has put a tablespace into PGDATA, with which the clone would delete it."""
+    for location in tablespaces_of(volume.incoming):
+        if location.resolve().is_relative_to(volume.pgdata.resolve()):
+            raise OSError(
+                f"the tablespace in {location} lies inside the data directory that the clone replaces: "
+                "move its objects to pg_default, and run DROP TABLESPACE"
+            )
 
 
 @dataclass(frozen=True)
@@ -133,6 +143,7 @@ class Clone:
             replay_to_primary(
                 self.settings, data, primary, self.epoch, self.beat, self.unwanted, restore_command
             )
+            _require_no_tablespace_in_pgdata(self.volume)
         if suspect and (damaged := invalid_files(data, self.beat, self.unwanted, suspect)):
             raise CorruptCopy(f"{len(damaged)} file(s) have invalid pages, such as {damaged[0]}")
 

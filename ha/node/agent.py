@@ -23,6 +23,7 @@ from ha.node.background_tasks import BackgroundTasks
 from ha.node.site_api import site_route
 from ha.postgres.config.files import render_config
 from ha.postgres.data_directory import VolumeBusy
+from ha.postgres.tablespace_locations import finish_tablespace_moves
 from ha.postgres.version import major_of, why_unsupported
 from ha.quorum.sizes import MIN_CLUSTER_SIZE
 from ha.site.record import why_setting_is_needed
@@ -79,6 +80,7 @@ class Agent:
             return 0
         WorkFolder(instance.volume, instance.heartbeat.beat).recover()
         instance.volume.restore_aside()
+        finish_tablespace_moves(instance.volume)
         if not self._await_supported_data():
             return 0
         instance.actions.choose_programs()

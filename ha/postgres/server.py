@@ -31,6 +31,7 @@ from ha.postgres.monitoring.status_query import STATUS, read_status
 from ha.postgres.sessions.platform_sessions import AGENT, HOME, options
 from ha.postgres.sessions.refusals import is_damage, reason
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
+from ha.postgres.tablespace_locations import vacate_tablespace_locations
 from ha.postgres.wal.wal_end import partial_record
 
 __all__ = ["NO_JOBS", "Server", "clear_stale_socket"]
@@ -101,6 +102,7 @@ class Server(Child):
         """Start the postmaster, after all processes of the previous one have exited."""
         self._await_orphans()
         self._volume.clear_stale_pid()
+        vacate_tablespace_locations(self._volume, self._volume.pgdata)
         put(self._settings.run / STOPPING, "")
         self.refusal, self._system_id, self._stopping = "", self._volume.system_id(), set()
         clear_stale_socket(self._settings.run, self._settings.port)

@@ -1,11 +1,14 @@
 """What an agent would do for restore_pods.py. This runs inside the image, with function names as arguments."""
 
+import os
 import sys
 from contextlib import closing
 from dataclasses import replace
 
 import psycopg2
 
+from ha.backup.archive_reader import ArchiveReader
+from ha.backup.clone_from_backup import copy_backup
 from ha.backup.installation import Installation, Place
 from ha.backup.pgbackrest import SESSION, PgBackRest
 from ha.backup.restore_from_backup import RecoveryTarget, Restoring
@@ -15,8 +18,11 @@ from ha.commands.restore_test import RestoreTest
 from ha.databases.platform_tables import TABLES
 from ha.net import certificate_reload
 from ha.postgres.cloning.clone import initialise
+from ha.postgres.cloning.private_server import prepare_recovery, private_server
 from ha.postgres.config.files import render_config
 from ha.postgres.data_directory import Volume
+from ha.postgres.data_removal import ByOperator, NoKnownCopy, remove_data, set_aside_data
+from ha.postgres.server import Server
 from ha.postgres.sessions.platform_sessions import AGENT, HOME, options
 
 LINEAGE = "20261218-210405-3f9c"
@@ -64,6 +70,37 @@ def archive():
 
 def restore(look=lambda folder, connect: None):
     Restoring(SETTINGS, VOLUME, lambda: None, lambda: None, look).run(RecoveryTarget(LINEAGE, "latest"))
+
+
+def set_aside():
+    VOLUME.give_up(NoKnownCopy("a restore replaces it"))
+
+
+def restore_to_the_point():
+    Restoring(SETTINGS, VOLUME, lambda: None, lambda: None).run(RecoveryTarget(LINEAGE, "point"))
+
+
+def replay_a_backup():
+    """Copy the backup beside PGDATA and replay its WAL to the restore point, as a clone from a backup begins."""
+    fetch = copy_backup(ArchiveReader(SETTINGS), VOLUME, LINEAGE, lambda: None, lambda: None)
+    prepare_recovery(SETTINGS, VOLUME.incoming, "standby.signal")
+    target = {"recovery_target_name": "point", "recovery_target_action": "shutdown"}
+    with private_server(SETTINGS, VOLUME.incoming, {"restore_command": fetch, **target}, lambda: None) as one:
+        assert one.child.wait(120) == 0, one.log()
+
+
+def start_as_the_agent():
+    VOLUME.lock()
+    with open("/tmp/log", "a") as log:
+        # The caller waits until all processes have closed its pipes.
+        os.dup2(log.fileno(), 1)
+        os.dup2(log.fileno(), 2)
+    Server(SETTINGS, VOLUME, lambda: None).start()
+
+
+def delete_set_aside_data():
+    for data in set_aside_data(VOLUME.root):
+        remove_data(data, ByOperator("ha restore --done"))
 
 
 def restore_test():

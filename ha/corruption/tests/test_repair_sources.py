@@ -131,6 +131,24 @@ def test_a_page_that_was_copied_during_a_write_is_no_corruption(servers, setting
     assert (tried, scanned, invalid_files(copy.volume.incoming, lambda: None, lambda: None)) == ([P0], [], [])
 
 
+def test_a_clone_that_has_replayed_a_tablespace_into_pgdata_is_refused(servers, settings, monkeypatch):
+    copy, _, _ = new_clone(settings, cluster({}, None, None))
+
+    def fetch_then_create(*arguments):
+        clone.fetch(*arguments)
+        (inner := copy.volume.pgdata / "inner").mkdir(parents=True)
+        subprocess.run(["chmod", "700", inner], check=True)
+        servers[0].sql(f"CREATE TABLESPACE inside LOCATION '{inner}'")
+
+    monkeypatch.setattr(repair_sources, "fetch", fetch_then_create)
+    # A suspect file makes the clone replay WAL.
+    suspects = iter([["base/1/1259"], []])
+    monkeypatch.setattr(repair_sources, "invalid_files", lambda *_: next(suspects))
+    with pytest.raises(OSError, match=r"inner lies inside the data directory .* run DROP TABLESPACE"):
+        copy.run()
+    assert not copy.volume.incoming.exists()
+
+
 @pytest.mark.parametrize("has_checksums", [True, False])
 def test_an_intact_copy_of_the_primary_is_not_replayed(servers, settings, monkeypatch, has_checksums):
     primary = servers[0]

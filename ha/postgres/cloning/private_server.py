@@ -14,7 +14,9 @@ from ha.base.process import IMMEDIATE_STOP_S, stop
 from ha.base.settings import Settings
 from ha.postgres.config.alter_system import command_line
 from ha.postgres.config.files import point_at_config
+from ha.postgres.data_directory import Volume
 from ha.postgres.limits.cpu_priority import BELOW_AGENT
+from ha.postgres.tablespace_locations import vacate_tablespace_locations
 from ha.postgres.version import major_of, program
 
 __all__ = ["PrivateServer", "is_ready", "prepare_recovery", "private_server"]
@@ -62,6 +64,7 @@ def private_server(
     settings: Settings, data: Path, parameters: Mapping[str, str], beat: Callable[[], None]
 ) -> Iterator[PrivateServer]:
     """Start PostgreSQL on `data`. If it still runs when the block ends, stop it with an immediate shutdown."""
+    vacate_tablespace_locations(Volume(data.parent), data)
     with TemporaryDirectory(prefix="replay-") as folder:
         command = [program("postgres", major_of(data)), "-D", str(data), *command_line(settings)]
         for name, value in {**PRIVATE, "unix_socket_directories": folder, **parameters}.items():

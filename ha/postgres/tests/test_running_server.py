@@ -13,6 +13,8 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.data_removal import ByOperator, NoKnownCopy, move_data, remove_data
 from ha.postgres.running_server import ServerRuns, postmaster_in
 from ha.postgres.set_aside_report import SetAsideReport
+from ha.postgres.tablespace_locations import vacate_tablespace_locations
+from ha.postgres.version import major_of
 from ha.tests.local_postgres import local_postgres
 from ha.tests.waiting import until
 
@@ -51,6 +53,18 @@ def test_new_data_does_not_replace_that_of_a_running_server(before, is_clone):
     with pytest.raises(ServerRuns):
         volume.adopt_incoming(is_clone=is_clone)
     assert (before / "PG_VERSION").exists()
+
+
+def test_the_tablespace_of_a_running_server_stays(before, tmp_path):
+    volume, link = Volume(before.parent), before / "pg_tblspc" / "16384"
+    (folder := tmp_path / f"PG_{major_of(before)}_1").mkdir()
+    link.symlink_to(tmp_path)
+    try:
+        with pytest.raises(ServerRuns):
+            vacate_tablespace_locations(volume, volume.incoming)
+        assert (link / folder.name).exists()
+    finally:
+        link.unlink()
 
 
 def test_the_status_does_not_advise_deleting_it(before):
