@@ -7,6 +7,7 @@ dry run, so that it can be compared with the running one whichever tool delivers
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -15,9 +16,10 @@ from cluster.importer import live, workloads
 from cluster.importer.documents import is_object, parse_documents
 from cluster.importer.values import at, items, mapping, text
 from cluster.kubectl import Kubectl, KubectlError
+from synth.settings.kubernetes_versions import OLDEST
 from synth.settings.sources import UsageError
 
-__all__ = ["changed_data", "changes", "differences"]
+__all__ = ["changed_data", "changes", "differences", "require_distinct", "require_kubernetes"]
 
 Object = Mapping[Any, Any]
 RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"
@@ -37,7 +39,9 @@ def changes(kubectl: Kubectl, rendered: str, name: str, namespace: str) -> list[
     objects = [one for one in parse_documents(upgrade or rendered, "the input") if is_object(one)]
     if not objects:
         raise UsageError("the input has no manifests; correct the error of the helm command before the pipe")
+    require_distinct(objects)
     try:
+        require_kubernetes(text(at(json.loads(kubectl.run("version", "-ojson")), "serverVersion.gitVersion")))
         running = live.stateful_set(kubectl, name, namespace)
         kubectl = replace(kubectl, namespace=running["metadata"]["namespace"])
         found = list(_changes(kubectl, running, objects, has_passwords=bool(upgrade)))
@@ -47,6 +51,26 @@ def changes(kubectl: Kubectl, rendered: str, name: str, namespace: str) -> list[
     except KubectlError as error:
         raise UsageError(f"cannot check the release {name}: {error.reason}") from None
     return list(dict.fromkeys(found))
+
+
+def require_kubernetes(version: str) -> None:
+    """Refuse an old cluster. Helm ignores a subchart's `kubeVersion`, so only step 3 would, after the switch."""
+    if (minor := re.match(r"v1\.(\d+)", version)) and int(minor[1]) < OLDEST:
+        raise UsageError(f"the cluster has Kubernetes {version}, but kube-flask needs 1.{OLDEST} or later")
+
+
+def require_distinct(objects: Sequence[Object]) -> None:
+    """Refuse manifests in which kube-flask and another chart have the same object. Helm would apply both in turn."""
+    others = {_name(one) for one in objects if not _is_own(one)}
+    if shared := sorted({_name(one) for one in objects if _is_own(one)} & others):
+        raise UsageError(
+            f"both kube-flask and the old chart have {', '.join(shared)}. After step 3, do not repeat step 1; "
+            "otherwise give kube-flask's objects a prefix with the setting `name`"
+        )
+
+
+def _is_own(one: Object) -> bool:
+    return text(at(one, PART_OF)).endswith("kube-flask")
 
 
 def _upgrade(rendered: str) -> str:
@@ -90,7 +114,7 @@ def _deleted(installed: str, objects: Sequence[Object]) -> list[str]:
     kept = {_name(one) for one in objects}
     old = [one for one in parse_documents(installed, "the release") if is_object(one)]
     # The name of a Job often has a hash or the revision, and kube-flask's own objects depend on its settings.
-    old = [one for one in old if one["kind"] != "Job" and not text(at(one, PART_OF)).endswith("kube-flask")]
+    old = [one for one in old if one["kind"] != "Job" and not _is_own(one)]
     return [f"{_name(one)} would be deleted" for one in old if _name(one) not in kept]
 
 

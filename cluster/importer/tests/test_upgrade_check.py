@@ -3,7 +3,8 @@
 import pytest
 import yaml
 
-from cluster.importer.upgrade_check import changed_data, differences
+from cluster.importer.upgrade_check import changed_data, differences, require_distinct, require_kubernetes
+from synth.settings.sources import UsageError
 
 RESTARTED = "{annotations: {kubectl.kubernetes.io/restartedAt: now}}"
 A, B = "{name: A, value: hunter2}", "{name: B, value: b}"
@@ -38,3 +39,20 @@ def test_differences(old, new, keys):
 def test_a_new_password_counts_if_the_instances_get_it(key, variable, counts):
     old, new = ({"data": {key: one, "repmgr-password": "same"}} for one in "ab")
     assert changed_data(old, new, {"spec": {"env": [{"name": variable}]}}) == [key] * counts
+
+
+def test_an_old_cluster_is_refused():
+    require_kubernetes("v1.33.0-eks-1")
+    with pytest.raises(UsageError, match=r"v1\.32\.9-gke\.1, but"):
+        require_kubernetes("v1.32.9-gke.1")
+
+
+def test_an_object_of_both_charts_is_refused():
+    old = {"kind": "Service", "metadata": {"name": "db-pgpool"}}
+    own = {
+        "kind": "Service",
+        "metadata": {"name": "db-pgpool", "labels": {"app.kubernetes.io/part-of": "kube-flask"}},
+    }
+    require_distinct([old, old, own | {"kind": "Deployment"}])
+    with pytest.raises(UsageError, match="Service/db-pgpool"):
+        require_distinct([old, own])
