@@ -154,7 +154,8 @@ def make_saved(folder: Path) -> None:
     try:
         (folder / SAVED).mkdir(exist_ok=True)
         (folder / SAVED).chmod(0o700)
-        (folder / SAVED / ".gitignore").write_text("*\n")
+        # Git must have this file, or the folder would be missing in another clone, and then not be ignored.
+        (folder / SAVED / ".gitignore").write_text("*\n!.gitignore\n")
     except OSError as error:
         raise UsageError(f"{folder / SAVED} cannot be written ({error.strerror})") from None
 

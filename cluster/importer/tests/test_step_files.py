@@ -1,5 +1,6 @@
 """A step's edits change only their keys, can be repeated, and can be taken back."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -79,7 +80,9 @@ def test_only_the_owner_reads_the_saved_text_and_git_ignores_it():
     FILE.chmod(0o640)
     assert "passwords" in apply(STEP)[0]
     assert (Path("saved").stat().st_mode & 0o777, FILE.stat().st_mode & 0o777) == (0o700, 0o640)
-    assert Path("saved/.gitignore").read_text() == "*\n"
+    subprocess.run(["git", "init", "--quiet"], check=True)
+    added = subprocess.check_output(["git", "add", "--dry-run", "saved"], text=True)
+    assert added == "add 'saved/.gitignore'\n"
 
 
 def test_an_error_changes_no_file():
