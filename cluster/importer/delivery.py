@@ -340,10 +340,38 @@ class Delivery:
             )
         if any(one.object for edits in self.step_files.values() for one in edits):
             yield f"The steps edit the {self.tool}. If nothing applies it from Git, apply it after each push."
-        if self.tool == ARGO_CD:
-            yield "Step 3 needs a sync with pruning. Argo CD asks you to confirm the pruning on a way back."
+        if self.tool:
+            yield from self._argo_cd_notes() if self.tool == ARGO_CD else self._flux_notes(spec)
+
+    def _argo_cd_notes(self) -> Iterator[str]:
+        release = self.release
+        yield "Step 3 needs a sync with pruning. Argo CD asks you to confirm the pruning on a way back."
+        if "postgresql" in release.missing_passwords:
+            yield (
+                f"The values lack passwords, so each step's sync writes new ones into the Secret {release.secret}, "
+                "which PostgreSQL does not have. Before step 1, list that Secret's /data in ignoreDifferences, and "
+                "add the sync option RespectIgnoreDifferences=true."
+            )
+        if self._object.split("/")[1] != release.name:
+            yield (
+                "The steps select objects by the label app.kubernetes.io/instance. If Argo CD overwrites it with the "
+                "Application's name, as it does by default before 3.0, first let it track objects by annotation."
+            )
+
+    def _flux_notes(self, spec: Mapping[Any, Any]) -> Iterator[str]:
         if at(spec, "upgrade.remediation.strategy") == "uninstall":
             yield "Before step 1, remove upgrade.remediation.strategy, or a failed step uninstalls the old database."
+        given = [text(at(one, "targetPath")) for one in items(spec.get("valuesFrom"))]
+        generated = (
+            f"{part}.{name}" for part, one in self.release.generated_passwords.items() for name in one
+        )
+        if all(given) and (
+            missing := [one for one in generated if not any(each.endswith(one) for each in given)]
+        ):
+            yield (
+                f"Charts before 16 refuse an upgrade without the passwords that they generated. Before step 1, copy "
+                f"the chart's Secrets, give {', '.join(missing)} from the copies with valuesFrom, and import again."
+            )
         whole = [one for one in items(spec.get("valuesFrom")) if not at(one, "targetPath")]
         for one in whole if self.is_wrapped else ():
             yield (

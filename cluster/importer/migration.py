@@ -9,7 +9,7 @@ from typing import Any
 from cluster.importer.databases import SUPERUSER, application_role, custom_users
 from cluster.importer.draft import Draft
 from cluster.importer.release import EXISTING_SECRET
-from cluster.importer.values import at, is_on
+from cluster.importer.values import at, is_on, text
 from cluster.importer.way import OLDEST_ONLINE, PAUSE
 from synth.settings import versions
 from synth.settings.sources import UsageError
@@ -122,4 +122,14 @@ def _forwarder_notes(values: Mapping[Any, Any]) -> Iterator[str]:
         yield (
             "From step 1, sessions bypass the old pgpool and reach the old instances, which do not offer TLS. Until "
             "the switch, the clients must not require it."
+        )
+    if is_on(at(values, "pgpool.tls.enabled")) or is_on(at(values, "postgresql.tls.enabled")):
+        yield (
+            "From step 1 clients can get the old instances' certificate, and from the switch that of kube-flask. A "
+            "client that verifies the certificate must trust each beforehand; see docs/how-to/tls.md."
+        )
+    if (port := text(at(values, "pgpool.containerPorts.postgresql"))) not in ("", "5432"):
+        yield (
+            f"The forwarders listen on 5432, not on {port}. Before step 1, open that port in each NetworkPolicy that "
+            "selects the old pgpool, for the chart's own with pgpool.networkPolicy.extraIngress."
         )

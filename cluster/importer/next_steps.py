@@ -193,7 +193,10 @@ def _upgrade_without_old_chart(run: Commands) -> list[str]:
 
 
 def _clean_up(run: Commands) -> Iterator[Part]:
-    yield "Wait until you have a backup from after the switch. This deletes the old volumes, and has no way back."
+    yield (
+        "Wait until you have a backup from after the switch. This deletes the old volumes, and has no way back. Of the "
+        "chart's Services and Secrets, only the application's remain."
+    )
     yield old_objects.delete(run)
 
 

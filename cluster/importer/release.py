@@ -150,8 +150,11 @@ class Release:
     @property
     def generated_passwords(self) -> dict[str, dict[str, str]]:
         """The passwords that `helm upgrade` must be given: for each component, its values with their Secret keys."""
-        if self._version >= KEEPS_PASSWORDS_SINCE:
-            return {}
+        return {} if self._version >= KEEPS_PASSWORDS_SINCE else self.missing_passwords
+
+    @property
+    def missing_passwords(self) -> dict[str, dict[str, str]]:
+        """The passwords that the values leave to the chart, in the same form."""
         keys = {
             "postgresql": {"password": self.password_key(self.user), "repmgrPassword": "repmgr-password"},
             "pgpool": {"adminPassword": "admin-password"},

@@ -12,6 +12,7 @@ from cluster.importer.values import at, is_on, mapping, text
 from synth.settings import Settings
 from synth.settings.postgres import MIN_STORAGE
 from synth.settings.quantity import MEMORY, memory_bytes
+from synth.settings.value_types import DNS_LABEL
 
 __all__ = ["translate_services"]
 
@@ -68,6 +69,9 @@ def _service(draft: Draft) -> None:
     key, port = draft.number("service.port", "service.ports.postgresql")
     if port not in (None, 5432):
         draft.remark(key, "unsupported", "the Services use the port 5432; change it in the application")
+        draft.notes.append(
+            f"Step 3 replaces the Service's port {port} with 5432. Point the application at pgpool-rw:5432 first."
+        )
     key, kind = draft.take("service.type")
     if kind == "ClusterIP":
         return
@@ -100,10 +104,19 @@ def _network_policies(draft: Draft) -> None:
     if namespace := draft.value("namespace"):
         draft.set("network.clients", [namespace], *closed)
     for key in closed:
-        draft.notes.append(f"The chart's {key} must admit kube-flask's pods during the move.")
+        _admit_own_pods(draft, key)
         if labels := mapping(at(values, f"{key}.ingressNSMatchLabels")):
             selector = ",".join(f"{name}={text(value)}" for name, value in labels.items())
             draft.notes.append(f"Add the namespaces with the labels {selector} to network.clients.")
+
+
+def _admit_own_pods(draft: Draft, policy: str) -> None:
+    """Label kube-flask's pods as clients of the old instances, which they must reach during the move."""
+    release = draft.release
+    names = {"networkPolicy": release.full_name, "postgresql.networkPolicy": release.named("postgresql")}
+    if policy in names and DNS_LABEL.fullmatch(label := f"{names[policy]}-client"):
+        for group in ("postgres", "pgpool"):
+            draft.set(f"{group}.pods.labels.{label}", "true", why=f"{policy} admits pods with this label")
 
 
 def _is_closed(values: Mapping[Any, Any], policy: str) -> bool:

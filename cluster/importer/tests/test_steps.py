@@ -266,3 +266,32 @@ def test_a_helm_release_gets_a_parent_chart():
     edit(steps, *(f"Way back from step {one}" for one in (3, 2, 1)))
     assert Path("db.yaml").read_text() == HELM_RELEASE
     assert read("migration/chart/values.yaml", "postgresql-ha.enabled") is True
+
+
+@pytest.mark.usefixtures("_repository")
+@pytest.mark.parametrize(
+    ("content", "old", "new", "advice"),
+    [
+        (
+            APPLICATION.replace("password:", "existingSecret:"),
+            "existingSecret:",
+            "password:",
+            "RespectIgnoreDifferences",
+        ),
+        (APPLICATION, "helm:", "helm:\n      releaseName: other", "track objects by annotation"),
+        (
+            HELM_RELEASE,
+            "  values:",
+            "  upgrade: {remediation: {strategy: uninstall}}\n  values:",
+            "uninstalls",
+        ),
+        (HELM_RELEASE.replace("14.3.7", "16.0.0"), "16.0.0", "14.3.7", "give pgpool.adminPassword from"),
+    ],
+)
+def test_the_report_names_what_argo_cd_or_flux_would_break(capsys, content, old, new, advice):
+    def printed(text):
+        imported({"app.yaml": text}, "--force")
+        return " ".join(capsys.readouterr().out.split())
+
+    assert advice not in printed(content)
+    assert advice in printed(content.replace(old, new))

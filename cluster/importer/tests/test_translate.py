@@ -195,6 +195,11 @@ def test_without_the_releases_name_there_is_no_move():
         ("backup: {enabled: true}", "deletes the volume with its dumps"),
         ("service: {type: NodePort}", "ends the chart's external address"),
         ("pgpool: {tls: {enabled: true}}", "clients must not require it"),
+        ("postgresql: {tls: {enabled: true}}", "must trust each beforehand"),
+        ("service: {ports: {postgresql: 6543}}", "replaces the Service's port 6543"),
+        ("pgpool: {containerPorts: {postgresql: 5433}}", "listen on 5432, not on 5433"),
+        ("postgresql: {networkPolicy: {allowExternal: false}}", "-postgresql-client: true"),
+        ("networkPolicy: {enabled: true, allowExternal: false}", "-postgresql-ha-client: true"),
         ("namespaceOverride: other", "must be in other"),
     ],
 )
