@@ -64,19 +64,18 @@ def _add(run: Commands) -> Iterator[Part]:
         "The check stops you if the upgrade would change the old instances. The last command lists each obstacle, and "
         "succeeds when none is left. The application still writes to the old database."
     )
+    if not delivery.is_gitops:
+        yield "From now on, an upgrade with the original chart removes kube-flask. Stop any pipeline that runs one."
     if not delivery.local:
         yield f"If `helm pull` fails, put the chart's .tgz into {delivery.folder}, and skip that command."
     if passwords := _passwords(run):
         yield "Charts before 16 need their generated passwords as values, so the commands write those into files."
-    ignore = (
-        f"printf '\\n%s\\n' {quoted(f'{delivery.folder.name}/')} >> {quoted(delivery.chart / '.helmignore')}"
-    )
     copy = [] if delivery.is_in_place else [delivery.chart]
     yield [
         old_objects.save_secrets(run),
         *passwords.values(),
         *_pull(run),
-        *[ignore] * delivery.folder.resolve().is_relative_to(delivery.chart.resolve() / delivery.folder.name),
+        *_ignore_folder(delivery),
         *run.edit("--apply", delivery.chart_edits(1)),
         run.synth(1),
         *(
@@ -91,6 +90,16 @@ def _add(run: Commands) -> Iterator[Part]:
         ),
         run.ha_move("--wait"),
     ]
+
+
+def _ignore_folder(delivery: Delivery) -> list[str]:
+    """Return the command that keeps the migration's folder out of the user's chart, if it lies within that."""
+    folder, chart = delivery.folder.resolve(), delivery.chart.resolve()
+    if folder == chart or not folder.is_relative_to(chart):
+        return []
+    # Without the first slash, Helm would also leave out a folder such as templates/migration.
+    pattern = f"/{folder.relative_to(chart).as_posix()}/"
+    return [f"printf '\\n%s\\n' {quoted(pattern)} >> {quoted(delivery.chart / '.helmignore')}"]
 
 
 def _passwords(run: Commands) -> dict[str, str]:
@@ -167,6 +176,8 @@ def _remove(run: Commands) -> Iterator[Part]:
         yield (
             "Some charts, such as Gitea's, derive their database settings only from an enabled subchart. If yours "
             "does, first write the same host, database, user and password into its own values."
+            + " `--reuse-values` reads no edited file, so add yours to `helm upgrade` with -f."
+            * (not delivery.is_gitops)
         )
     lock = delivery.chart / "Chart.lock"
     yield [
@@ -233,6 +244,7 @@ def _back_from_remove(run: Commands) -> Iterator[Part]:
 def _back_from_switch(run: Commands) -> Iterator[Part]:
     delivery = run.delivery
     yield "The old database serves again. After the switch, `ha move reopen` copies the later writes back."
+    yield "A second attempt needs `ha move start` before step 2. After a switch, first drop kube-flask's databases."
     reopen = [old_objects.save_secrets(run), run.ha_move("reopen")]
     deliver = [
         *run.edit("--undo", delivery.settings_edits(2), delivery.chart_edits(2)),

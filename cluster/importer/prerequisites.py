@@ -44,7 +44,10 @@ def _major_version(release: Release, target: int) -> Iterator[str]:
 
 
 def _openshift(release: Release) -> Iterator[str]:
-    if release.text("global.compatibility.openshift.adaptSecurityContext") == "force":
+    # Before the chart had that value, OpenShift's users turned its security contexts off.
+    contexts = (f"postgresql.{one}SecurityContext.enabled" for one in ("pod", "container"))
+    is_off = any(release.text(one) == "false" for one in contexts)
+    if is_off or release.text("global.compatibility.openshift.adaptSecurityContext") == "force":
         yield (
             "kube-flask's pods run as user 999, which OpenShift refuses until an administrator allows it; see "
             "docs/how-to/delivery.md#openshift."

@@ -22,6 +22,7 @@ OPENSHIFT = "global: {{compatibility: {{openshift: {{adaptSecurityContext: {}}}}
         (TAG.format("18.0.0"), {}, "test the application", False),
         (SHOP, {}, "Kubernetes 1.33 or later, and cluster-wide rights", True),
         (OPENSHIFT.format("force"), {}, "OpenShift refuses", True),
+        ("postgresql: {podSecurityContext: {enabled: false}}", {}, "OpenShift refuses", True),
         (OPENSHIFT.format("auto"), {}, "OpenShift", False),
         ("{}", {}, "cannot log in as postgres", True),
         (SHOP, {}, "cannot log in as postgres", False),

@@ -207,7 +207,8 @@ def test_an_own_parent_chart_is_edited_in_place():
     chart = "name: shop\ndependencies:\n  - {name: postgresql-ha, alias: db, version: 14.3.7}\n"
     steps = imported({"values.yaml": f"db:\n  {SHOP}\n", "Chart.yaml": chart}, *NAMES)
     assert "--out charts/kube-flask" in steps[ADD]
-    assert ".helmignore" in steps[ADD]
+    assert " /migration/ >> .helmignore" in steps[ADD]
+    assert "add yours to `helm upgrade` with -f" in Path("migration/steps.md").read_text()
     assert "helm upgrade db . -n shop --reuse-values --set db.enabled=false " in steps[REMOVE]
     edit(steps, ADD, SWITCH, REMOVE)
     assert (read("values.yaml", "db.pgpool.replicaCount"), read("values.yaml", "db.enabled")) == (0, False)
