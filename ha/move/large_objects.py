@@ -10,9 +10,11 @@ from collections.abc import Collection
 
 from ha.move.scope import Session, quoted
 
-__all__ = ["LOCK", "READ_PAGES", "WRITE_PAGES", "create", "digest", "exist"]
+__all__ = ["LISTED", "LOCK", "READ_PAGES", "WRITE_PAGES", "create", "digest", "exist"]
 
 LOCK = "LOCK TABLE pg_largeobject, pg_largeobject_metadata IN SHARE MODE"
+LISTED = "SELECT sum(hashtextextended(concat_ws(' ', oid, lomowner, lomacl), 0)) FROM pg_largeobject_metadata"
+"""A value that changes with the list of large objects."""
 READ_PAGES = "COPY pg_largeobject (loid, pageno, data) TO STDOUT (FORMAT binary)"
 WRITE_PAGES = "COPY pg_largeobject (loid, pageno, data) FROM STDIN (FORMAT binary)"
 BATCH = """

@@ -121,6 +121,7 @@ class Pause:
         self._closing.close(self._closed, terminates_all=True)
         lock.renew()
         self._closing.require_same_schema()
+        lock.require_same_large_objects()
         # No lock stops nextval, so the sequences are final only now.
         for one in copy.databases:
             force_row_security(move.target.admin(scope, one.ours), one.tables, forced=True)

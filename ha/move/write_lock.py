@@ -35,6 +35,7 @@ class WriteLock:
     def __init__(self, scope: Scope, source: Source, databases: Sequence[Database]) -> None:
         self._scope = scope
         self._sessions: list[Session] = []
+        self._large_objects: list[object] = []
         self.snapshots: list[str] = []
         """For each database, an exported snapshot that has every commit."""
         for one in databases:
@@ -48,6 +49,7 @@ class WriteLock:
             session = scope.connect(dsn, source.password)
             self._lock(session, one)
             self._sessions.append(session)
+            self._large_objects += session.column(large_objects.LISTED)
             self.snapshots += session.column("SELECT pg_export_snapshot()")
             self.renew()
 
@@ -74,3 +76,15 @@ class WriteLock:
             raise MoveError(f"the locks on the source were lost ({brief(error)})") from error
         finally:
             self._scope.limit(None)
+
+    def require_same_large_objects(self) -> None:
+        """Raise MoveError if a transaction from before the locks has committed an lo_create or lo_unlink since.
+
+        These functions release their locks on the catalog before the commit, so LOCK TABLE has not waited for them.
+        """
+        self._scope.limit(SILENT_S)
+        if [one.column(large_objects.LISTED)[0] for one in self._sessions] != self._large_objects:
+            raise MoveError(
+                "a transaction on the source has created or deleted a large object during the copy"
+            )
+        self._scope.limit(None)

@@ -305,3 +305,13 @@ def test_a_failed_pause_does_not_count_once_the_move_replicates(move, monkeypatc
     move.epoch += 1
     assert move.until_ready()["failed_pause"] == ""
     assert (move.switch()["equal"], move.context.state.failed_pause) == (True, "")
+
+
+@pytest.mark.parametrize("call", ["lo_unlink(11)", "lo_create(13)"])
+def test_a_large_object_that_changes_past_the_locks_fails_the_pause(ready, monkeypatch, call):
+    ready.source.sql("SET ROLE shop; SELECT lo_create(11), lo_create(12)")
+    with closing(ready.source.log_in()) as session:
+        rows(session, f"BEGIN; SELECT {call}")
+        at_step(ready, monkeypatch, "loaded", lambda: rows(session, "COMMIT"))
+        assert "created or deleted a large object" in attempt(ready)["failed_pause"]
+    assert_source_serves(ready)
