@@ -8,7 +8,7 @@ closes all that is in it. A group keeps those privileges, so that the source its
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 
 import psycopg2.errors
@@ -18,7 +18,7 @@ from ha.move import source_fence
 from ha.move.scope import MoveError, Scope, Session, quoted
 from ha.move.source import Source
 
-__all__ = ["install", "open_roles", "remove"]
+__all__ = ["install", "obstacles", "open_roles", "remove"]
 
 log = logging.getLogger("ha.move")
 GROUP = "kube_flask_move_public"
@@ -29,16 +29,24 @@ SELECT FROM pg_roles stand_in, pg_roles original
 WHERE stand_in.rolname = %s AND original.rolname = %s AND NOT pg_has_role(stand_in.oid, original.oid, 'MEMBER')
 """
 PRIVILEGES = """
-SELECT format('%%s ON %%s', privilege_type, object) FROM (
-    SELECT format('SCHEMA %%I', nspname), nspacl FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$)'
-    UNION ALL SELECT format('DATABASE %%I', datname), datacl FROM pg_database WHERE datname = current_database()
-    UNION ALL SELECT format('FUNCTION %%s', oid::regprocedure), coalesce(proacl, acldefault('f', proowner)) FROM pg_proc
-        WHERE oid < 16384 AND proname ~ '^(lo_creat|lo_from_bytea|lo_put|lowrite|lo_truncate)'
-) objects (object, acl), aclexplode(acl)
+SELECT format('%%s ON %%s', privilege_type, object), nullif(grantor, owner)::regrole::text FROM (
+    SELECT format('SCHEMA %%I', nspname), nspowner, nspacl FROM pg_namespace
+        WHERE nspname !~ '^(pg_|information_schema$)'
+    UNION ALL SELECT format('DATABASE %%I', datname), datdba, datacl FROM pg_database WHERE datname = current_database()
+    UNION ALL SELECT format('FUNCTION %%s', oid::regprocedure), proowner, coalesce(proacl, acldefault('f', proowner))
+        FROM pg_proc WHERE oid < 16384 AND proname ~ '^(lo_creat|lo_from_bytea|lo_put|lowrite|lo_truncate)'
+) objects (object, owner, acl), aclexplode(acl)
 WHERE grantee = coalesce((SELECT oid FROM pg_roles WHERE rolname = %s), 0)
 AND privilege_type NOT IN ('CONNECT', 'TEMPORARY')
 """
-"""The privileges of a role, or of PUBLIC for NULL, that lead to a write. Large objects are in no schema."""
+"""The privileges of a role, or of PUBLIC for NULL, that lead to a write, with their grantor unless that is the owner.
+
+Large objects are in no schema.
+"""
+DEPENDING = """
+SELECT DISTINCT datname FROM pg_shdepend JOIN pg_database d ON d.oid = dbid JOIN pg_roles r ON r.oid = refobjid
+WHERE refclassid = 'pg_authid'::regclass AND rolname = %s
+"""
 CONNECTABLE = (
     "SELECT datname FROM pg_database WHERE has_database_privilege(%s, oid, 'CONNECT') AND datallowconn"
 )
@@ -59,6 +67,17 @@ def open_roles(admin: Session, closed: Collection[str], probe_role: str) -> list
     """Return the closed roles that can log in again. A stand-in counts once it is a member of the original role."""
     is_harmless = bool(admin.rows(IS_HARMLESS, (probe_role, original_name(probe_role))))
     return [one for one in source_fence.login_roles(admin, closed) if not (is_harmless and one == probe_role)]
+
+
+def obstacles(scope: Scope, source: Source, databases: Collection[str]) -> Iterator[str]:
+    """Yield what would make `install` fail, and so the source's probes. Only its grantor can revoke a privilege."""
+    for database in databases if source.probe_role not in ("", source.user) else ():
+        for privilege, grantor in source.admin(scope, database).rows(PRIVILEGES, (None,)):
+            if grantor:
+                yield (
+                    f"the stand-in for {source.probe_role} would keep a privilege of PUBLIC. Grant it as the owner"
+                    f" instead, and run in {database} on the source: SET ROLE {grantor}; REVOKE {privilege} FROM PUBLIC"
+                )
 
 
 def install(scope: Scope, source: Source, databases: Collection[str], closed: Collection[str]) -> None:
@@ -101,9 +120,11 @@ def remove(scope: Scope, source: Source, databases: Collection[str]) -> None:
         source_fence.await_logins(scope, admin)
         if not scope.wait(lambda: not admin.rows(TERMINATE, (role,)), source_fence.WAIT_S):
             raise MoveError(f"a session of {role} does not exit on the source")
-        for one in admins:
-            # An operator may have opened the source by hand, and the application has created tables since.
-            one.run("REASSIGN OWNED BY {0} TO {1}; DROP OWNED BY {0}", role, original)
+        for database in sorted({*databases, *admin.column(DEPENDING, (role,))}):
+            # The stand-in may have created tables: in another database, or after the source was opened by hand.
+            source.admin(scope, database).run(
+                "REASSIGN OWNED BY {0} TO {1}; DROP OWNED BY {0}", role, original
+            )
         rename = f"ALTER ROLE {quoted(original)} RENAME TO {quoted(role)}"
         _run_keeping_password(admin, role, [f"DROP ROLE {quoted(role)}", rename])
     if admin.rows(ROLE, (GROUP,)):

@@ -75,6 +75,8 @@ class State:
     """Whether the phase `reopening` copies later writes to the source."""
     failed_reopen: str = ""
     """Why the last `ha move reopen` was undone."""
+    was_open: bool = False
+    """Whether the closed roles could log in to the source at some time after the switch."""
     probe_role: str = ""
     """The role that may have a stand-in on the source, whatever move.probe_role says by now."""
 

@@ -12,9 +12,9 @@ from ha.base.process import back_off_s
 from ha.databases.declared import Declared
 from ha.move import facts, source_fence, source_restart, stand_in, trial, way_back
 from ha.move import state as states
-from ha.move.checks import findings, is_same_locale
+from ha.move.checks import Finding, findings, is_same_locale
 from ha.move.context import RESTORED, STEP_S, Context, Memory
-from ha.move.scope import MoveError, Scope, quoted
+from ha.move.scope import MoveError, Scope, Session, quoted
 from ha.move.snapshot_copy import SnapshotCopy
 from ha.move.source import OLDEST_WITH_PAUSE, Source, create_owner, remove_objects
 from ha.move.state import State
@@ -102,6 +102,7 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
         scope, source, move.target, state.databases, owners, logins, volume, pauses=move.pauses
     )
     seen, found = source_restart.assess(move, scope, state, seen)
+    found += map(Finding, stand_in.obstacles(scope, source, list(state.databases.values())))
     missing = sorted(set(owners.values()) - seen.roles.keys()) if move.config.get("create_owner") else []
     is_waived = move.config.get("allow_unlimited_slot", False)
     found += findings(seen, declared, logins, allow_unlimited_slot=is_waived, creates_owner=bool(missing))
@@ -247,14 +248,14 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
     if state.is_loaded:
         move.target.unsubscribe(scope, state.databases)
         if memory.final_comparison and memory.final_comparison.is_running:
-            return _guard_source(move, scope, *move.locate(scope, state))
+            return _guard_source(move, scope, *move.locate(scope, state))[1]
         move.target.drop_roles(scope, state.name, state.databases)
         state = move.save(replace(state if state.result else _with_verdict(state, memory), is_loaded=False))
         memory.final_comparison = None
     if state.lineage not in ("", memory.lineage):
         return []
     source, state = move.locate(scope, state)
-    blockers = _guard_source(move, scope, source, state)
+    state, blockers = _guard_source(move, scope, source, state)
     if state.is_published:
         remove_objects(scope, source, state.databases)
     state = source_restart.reset_parameters(move, scope, state)
@@ -263,19 +264,23 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
     return blockers
 
 
-def _guard_source(move: Context, scope: Scope, source: Source, state: State) -> list[str]:
-    blockers = _keep_source_closed(scope, source, state)
-    move.memory.is_source_closed = not blockers
-    if not blockers and source.probe_role in state.closed:
-        stand_in.install(scope, source, list(state.databases.values()), state.closed)
-    return blockers
-
-
-def _keep_source_closed(scope: Scope, source: Source, state: State) -> list[str]:
+def _guard_source(move: Context, scope: Scope, source: Source, state: State) -> tuple[State, list[str]]:
     theirs = list(state.databases.values())
     admin = source.admin(scope, theirs[0])
-    if not (reopened := stand_in.open_roles(admin, state.closed, source.probe_role)):
-        return []
+    reopened = stand_in.open_roles(admin, state.closed, source.probe_role)
+    if reopened and not state.was_open:
+        state = move.save(replace(state, was_open=True))
+    blockers = _close_again(scope, source, admin, state, reopened) if reopened else []
+    move.memory.is_source_closed = not blockers
+    if not blockers and source.probe_role in state.closed:
+        stand_in.install(scope, source, theirs, state.closed)
+    return state, blockers
+
+
+def _close_again(
+    scope: Scope, source: Source, admin: Session, state: State, reopened: list[str]
+) -> list[str]:
+    theirs = list(state.databases.values())
     if not states.may_close_again(state, source.timeline, time.time()):
         return [
             f"these roles can log in on the source again, so BOTH sides accept writes: {', '.join(reopened)}"

@@ -13,7 +13,7 @@ from dataclasses import replace
 from ha.base.twin_logins import TWINNED, twin
 from ha.move import source_fence, stand_in
 from ha.move.context import ERRORS, Context
-from ha.move.copy_back import STANDBYS_S, CopyBack
+from ha.move.copy_back import STANDBYS_S, WITH_A_DUMP, CopyBack
 from ha.move.scope import MoveError, Scope, brief
 from ha.move.source import Source
 from ha.move.state import State
@@ -30,8 +30,8 @@ PREPARED = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = cu
 
 def why_not_copied(state: State, *, is_source_open: bool) -> str:
     """Return why the source may have rows that a copy from here would destroy, or ""."""
-    if is_source_open:
-        return "the source was opened by hand, and may have newer writes"
+    if is_source_open or state.was_open:
+        return "the source has been open since the switch, by hand or after a failover, and may have newer writes"
     return "the copy differed from the source at the switch" if state.has_differed else ""
 
 
@@ -120,7 +120,7 @@ def _copy_back(move: Context, scope: Scope, source: Source, state: State) -> Cop
     admin = source.admin(scope, next(iter(state.databases.values())))
     is_open = bool(stand_in.open_roles(admin, state.closed, source.probe_role))
     if why := why_not_copied(state, is_source_open=is_open):
-        raise MoveError(f"{why}, so nothing is copied back. Run `ha move reopen --without-copy`")
+        raise MoveError(f"{why}, so later writes are not copied back. {WITH_A_DUMP}")
 
     def report(step: str) -> None:
         move.memory.step = step

@@ -171,3 +171,26 @@ def test_stop_removes_the_stand_in_of_a_switch_that_a_restored_state_lacks(probe
     probed.mover.command("stop")
     probed.run_until(lambda status: status["finished"])
     assert (write(probed.source, WRITES[0]), probed.source.sql(LEFTOVERS)) == ("", [])
+
+
+def test_a_grant_that_would_keep_the_stand_in_out_is_an_obstacle(probed):
+    probed.source.sql(
+        "CREATE SCHEMA other AUTHORIZATION shop; GRANT USAGE ON SCHEMA other TO report WITH GRANT OPTION;"
+        " SET ROLE report; GRANT USAGE ON SCHEMA other TO PUBLIC"
+    )
+    assert "SET ROLE report; REVOKE USAGE ON SCHEMA other FROM PUBLIC" in probed.blockers()
+    probed.source.sql("SET ROLE report; REVOKE USAGE ON SCHEMA other FROM PUBLIC")
+    probed.until_ready()
+
+
+def test_what_the_stand_in_owns_in_another_database_does_not_keep_the_source_closed(probed):
+    probed.source.sql("GRANT CREATE ON SCHEMA public TO PUBLIC", "postgres")
+    probed.until_ready()
+    probed.switch()
+    with closing(probed.source.log_in(database="postgres")) as session:
+        rows(session, "CREATE TABLE kept ()")
+    probed.mover.command("reopen")
+    assert probed.run_until(lambda status: status["finished"] or status["blockers"])["blockers"] == []
+    assert probed.source.sql("SELECT tableowner FROM pg_tables WHERE tablename = 'kept'", "postgres") == [
+        ("shop",)
+    ]

@@ -13,7 +13,7 @@ from ha.commands.move import report
 from ha.databases.declared import Database, Role
 from ha.move import copy_back
 from ha.move.scope import MoveError
-from ha.move.tests.servers import refusal, until
+from ha.move.tests.servers import refusal, server, until
 from ha.move.tests.test_after_the_switch import application
 from ha.move.tests.test_move_with_servers import (
     APPLICATION,
@@ -234,3 +234,16 @@ def test_a_copy_that_would_fill_the_sources_volume_is_not_begun(switched, monkey
     monkeypatch.setattr(copy_back, "free_mb", lambda *where: min(measure(*where), 2))
     assert "which has 2 MB free" in reopen(switched)["failed_reopen"]
     assert (open_sides(switched), "DELETE FROM ONLY" in switched.source.log) == ((False, True), False)
+
+
+def test_writes_that_a_promoted_standby_took_after_the_switch_are_not_overwritten(move):
+    move.source.sql(LEDGER)
+    move.until_ready()
+    with server("SOURCE", standby_of=move.source) as standby:
+        standby.sql("SELECT pg_promote()")
+        move.switch()
+        application(standby, "INSERT INTO ledger VALUES (7)")
+        move.config["port"] = standby.port
+        assert (move.tick()["blockers"], standby.is_open) == ([], False)
+        with pytest.raises(MoveError, match="may have newer writes"):
+            move.mover.command("reopen")
