@@ -169,19 +169,30 @@ class Delivery:
 
     @property
     def _dependency(self) -> tuple[int, Mapping[Any, Any]]:
-        """The entry of postgresql-ha in the parent's Chart.yaml, with its position."""
+        """The entry of postgresql-ha in the parent's Chart.yaml, with its position; else that of a new one."""
         entries = items(self.local.document("Chart.yaml").get("dependencies")) if self.local else []
         found = (
             one
             for one in enumerate(entries)
             if (at(one[1], "alias") or at(one[1], "name")) == self.release.key
         )
-        return next(found, (0, {}))
+        return next(found, (len(entries), {}))
 
     @property
     def adds_condition(self) -> bool:
         """Whether step 3 must make the dependency optional."""
-        return bool(self._dependency[1]) and not self._dependency[1].get("condition")
+        return self._is_direct and not self._dependency[1].get("condition")
+
+    @property
+    def _is_direct(self) -> bool:
+        """Whether Chart.yaml of the topmost chart decides if postgresql-ha is rendered."""
+        key = self.release.key
+        if not (key and self.local) or "requirements.yaml" in self.local.files:
+            return False
+        is_vendored = any(
+            one.startswith((f"charts/{CHART}/", f"charts/{CHART}-")) for one in self.local.files
+        )
+        return bool(self._dependency[1]) or (key == CHART and is_vendored)
 
     def old_values(self, step: int) -> dict[str, Any]:
         """Return what the values that a step sets were before."""
@@ -211,8 +222,11 @@ class Delivery:
     def _edits(self, step: int) -> list[Edit]:
         found = []
         if step == 3 and self.adds_condition:
-            condition = {f"dependencies[{self._dependency[0]}].condition": f"{self.release.key}.enabled"}
-            found.append(Edit(str(self.chart / "Chart.yaml"), set=condition))
+            index, entry = self._dependency
+            # Helm renders a subchart without an entry too, but nothing can disable it.
+            keys = ({} if entry else {"name": CHART, "version": "*"}) | {"condition": f"{self.key}.enabled"}
+            changes = {f"dependencies[{index}].{name}": value for name, value in keys.items()}
+            found.append(Edit(str(self.chart / "Chart.yaml"), set=changes))
         if self.tool:
             found += self._argo_cd(step) if self.tool == ARGO_CD else self._flux(step)
         if self.key and not self._manifest_values(step):
@@ -337,6 +351,11 @@ class Delivery:
             yield (
                 f"Step 3 changes both the chart and the {self.tool}. Suspend its automatic sync until it has both, "
                 "or the application loses its Service for that time."
+            )
+        if self.release.key and not self._is_direct:
+            yield (
+                f"Step 3 sets {self.key}.enabled to false. Make that the `condition` of the dependency postgresql-ha, "
+                "or the old chart stays and the application can lose its Service."
             )
         if any(one.object for edits in self.step_files.values() for one in edits):
             yield f"The steps edit the {self.tool}. If nothing applies it from Git, apply it after each push."

@@ -215,6 +215,20 @@ def test_an_own_parent_chart_is_edited_in_place():
     assert read("Chart.yaml", "dependencies")[0]["condition"] == "db.enabled"
 
 
+def test_step_3_can_disable_a_subchart_that_chart_yaml_does_not_list(capsys):
+    files = {"values.yaml": f"postgresql-ha:\n  {SHOP}\n", "Chart.yaml": "name: shop\n"}
+    imported(files, *NAMES)
+    assert "Make that the `condition`" in " ".join(capsys.readouterr().out.split())
+    steps = imported(files | {"charts/postgresql-ha/Chart.yaml": "name: postgresql-ha"}, *NAMES, "--force")
+    assert "`condition`" not in capsys.readouterr().out
+    edit(steps, REMOVE)
+    assert read("Chart.yaml", "dependencies") == [
+        {"name": "postgresql-ha", "version": "*", "condition": "postgresql-ha.enabled"}
+    ]
+    edit(steps, "Way back from step 3")
+    assert Path("Chart.yaml").read_text() == files["Chart.yaml"]
+
+
 @pytest.mark.parametrize(
     ("content", "advice"), [(f"postgresql-ha: {{{SHOP}}}", "Add --chart"), (APPLICATION, "remote `origin`")]
 )
