@@ -71,7 +71,8 @@ def undo(step: Path) -> list[str]:
             new[file] = old if _applied(old, edits) == content else _undone(content, old, edits)
         elif _applied(content, edits) == content:
             raise UsageError(
-                f"{file} was edited in another checkout, so {saved} is missing; use `git revert`"
+                f"{file} was edited in another checkout, so {saved} is missing. Continue there, or give the "
+                "file its text from before that step's commit, and repeat the commands"
             )
     for file, content in new.items():
         _replace(file, content)

@@ -97,7 +97,7 @@ def test_an_error_changes_no_file():
 
 def test_undo_without_the_saved_text_does_not_report_success():
     prepare("a: {b: 0}\n", **SET)
-    with pytest.raises(UsageError, match="git revert"):
+    with pytest.raises(UsageError, match="another checkout"):
         undo(STEP)
 
 
