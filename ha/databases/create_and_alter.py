@@ -91,12 +91,16 @@ UPDATE kube_flask.applied SET said = 'null' WHERE kind IN ('role', 'attribute') 
 FORGET = "DELETE FROM kube_flask.applied WHERE kind = %(kind)s AND name = %(name)s AND part = %(part)s"
 MOVE = "SELECT state ->> 'phase', state -> 'databases' FROM kube_flask.move"
 UNFINISHED = """
-SELECT jsonb_object_keys(state -> 'databases') FROM kube_flask.move
+SELECT jsonb_object_keys(state -> 'databases'), state ->> 'phase' FROM kube_flask.move
 WHERE state ->> 'phase' NOT IN ('switched', 'stopped')
 """
 ABANDONED = (
     "database {}: `move` was removed before its switch, so this copy is incomplete and its roles cannot log in. Do not"
     " give them LOGIN; restore `move` and the source, then switch or run `ha move stop`"
+)
+REOPENED = (
+    "database {}: `ha move reopen` has returned it to its source, so this copy is outdated and its roles cannot log in."
+    " Remove it from the settings, or restore `move` and run `ha move start`"
 )
 Session = psycopg2.extensions.connection
 
@@ -394,7 +398,11 @@ def _abandoned(session: Session, declared: Declared) -> dict[str, str]:
         cursor.execute("SELECT WHERE to_regclass('kube_flask.move') IS NOT NULL")
         if cursor.rowcount:
             cursor.execute(UNFINISHED)
-        return {name: ABANDONED.format(name) for (name,) in cursor.fetchall() if name in declared.databases}
+        return {
+            name: (REOPENED if phase == "reopened" else ABANDONED).format(name)
+            for name, phase in cursor.fetchall()
+            if name in declared.databases
+        }
 
 
 def _run(session: Session, statement: Statement) -> None:

@@ -32,7 +32,7 @@ DOWN_S, RECOVERY_S = 240.0, 30.0
 """How long the command waits for the primary, and then for the standbys and each repmgrd."""
 UNNOTICED_S, SETTLE_S = 10.0, 90.0
 GIVE_UP_S = 600.0
-"""Failover is turned on again without an instance that has not answered for this long."""
+"""Failover is turned on again without an instance that has not answered for this long, once another one answers."""
 PARAMETERS = "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size') <> '-1'"
 PENDING = """
 SELECT format('the restart would also apply this change of the source''s parameters, or fail on it: %s. Undo it',
@@ -256,7 +256,7 @@ def resume_failover(move: Context, scope: Scope, state: State) -> list[str]:
         repmgr.resume(cluster)
         if cluster.instances and not cluster.missing:
             log.info("move: the source's automatic failover is on again")
-        elif late_s < GIVE_UP_S:
+        elif late_s < GIVE_UP_S or not (cluster.instances or state.phase == "stopping"):
             move.locate(scope, state)
             return [
                 f"waiting to turn the source's failover on again: {why}" for why in repmgr.problems(cluster)

@@ -25,6 +25,10 @@ __all__ = ["reopen", "run_step"]
 log = logging.getLogger("ha.move")
 RETRY_S, RETRY_MAX_S = 15.0, 3600.0
 """The back-off after a failed copy, because each copy is a load on the source."""
+RESTORED_ON_THE_WAY_BACK = (
+    "the state of the move is from a backup or from before `ha unlock`, in the middle of `ha move reopen`. Run that"
+    " command again"
+)
 
 
 def run_step(move: Context, scope: Scope) -> list[str]:
@@ -40,7 +44,9 @@ def run_step(move: Context, scope: Scope) -> list[str]:
                 _track_source(move, scope, state)
         return blockers
     if step == "wait":
-        return [RESTORED] if states.is_restored(state, memory.lineage) else _track_source(move, scope, state)
+        if states.is_restored(state, memory.lineage):
+            return [RESTORED_ON_THE_WAY_BACK if state.phase in ("reopening", "reopened") else RESTORED]
+        return _track_source(move, scope, state)
     if step in ("check", "follow"):
         state = _keep_target_closed(move, scope, state)
     steps = {
@@ -175,8 +181,11 @@ def _follow(move: Context, scope: Scope, state: State) -> list[str]:
 def _note_direct_clients(move: Context, scope: Scope, source: Source, state: State) -> None:
     theirs, poolers = list(state.databases.values()), move.platform.poolers.addresses()
     admin = source.admin(scope, theirs[0])
+    # With create_owner, the application may still log in as the administrator, and a restart would cut it off.
+    is_shared = move.memory.needs_restart and move.config.get("create_owner")
+    roles = [*state.roles, source.user] if is_shared else state.roles
     move.memory.direct_clients = source_fence.direct_clients(
-        admin, state.name, state.roles, theirs, poolers, source.probe_role
+        admin, state.name, roles, theirs, poolers, source.probe_role
     )
 
 

@@ -1,10 +1,13 @@
 """When a source with repmgr may be restarted. e2e/bitnami restarts real ones."""
 
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
+from ha.move import source_restart
 from ha.move.repmgr import Cluster, Instance, Node, problems
+from ha.move.scope import MoveError
 from ha.move.source_restart import PENDING, settling_s
 from ha.move.state import State, next_step
 from ha.move.tests.servers import until
@@ -85,3 +88,31 @@ def test_the_source_keeps_wal_level_only_for_another_logical_slot(move, has_slot
     move.mover.command("stop")
     move.run_until(lambda status: status["finished"])
     assert ("wal_level" in (source.folder / "data" / "postgresql.auto.conf").read_text()) == has_slot
+
+
+@pytest.mark.full
+def test_an_application_that_still_logs_in_as_postgres_forbids_the_restart(move, monkeypatch):
+    def assess(context, _scope, _state, seen):
+        context.memory.needs_restart = True
+        return replace(seen, wal_level="logical"), []
+
+    monkeypatch.setattr(source_restart, "assess", assess)
+    move.config["create_owner"] = True
+    move.source.sql("ALTER SYSTEM SET wal_level = replica")
+    move.source.sql("CHECKPOINT")
+    move.source.stop()
+    move.source.start()
+    move.run_until(lambda status: status["tried"])
+    with closing(move.source.connect()), pytest.raises(MoveError, match="fail their logins: postgres from"):
+        move.mover.command("restart")
+    move.run_until(lambda status: not status["direct_clients"])
+
+
+@pytest.mark.full
+def test_a_failover_that_is_off_is_forgotten_for_an_unreachable_source_only_after_stop(move):
+    move.tick()
+    move.context.save(replace(move.context.state, failover_off_until=1.0))
+    move.source.stop()
+    assert "failover is off" in move.tick()["step"]
+    move.mover.command("stop")
+    assert move.run_until(lambda status: status["finished"])["step"] == ""

@@ -10,6 +10,7 @@ import pytest
 
 from e2e.clients.page import sections
 from ha.commands.move import report
+from ha.databases.create_and_alter import _abandoned
 from ha.databases.declared import Database, Role
 from ha.move import copy_back
 from ha.move.scope import MoveError
@@ -247,3 +248,12 @@ def test_writes_that_a_promoted_standby_took_after_the_switch_are_not_overwritte
         assert (move.tick()["blockers"], standby.is_open) == ([], False)
         with pytest.raises(MoveError, match="may have newer writes"):
             move.mover.command("reopen")
+
+
+def test_the_advice_fits_after_a_restore_and_after_the_removal_of_move(switched):
+    switched.mover.command("reopen")
+    switched.lineage = "restored"
+    assert "Run that command again" in switched.tick()["blockers"][0]
+    assert (reopen(switched)["phase"], ids(switched.source)) == ("reopened", {1, 2})
+    with closing(switched.target.connect("repmgr")) as session:
+        assert "has returned it to its source" in _abandoned(session, switched.declared)["shop"]
