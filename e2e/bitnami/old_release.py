@@ -22,6 +22,8 @@ SERVICE, SECRET = f"{RELEASE}-{NAME}-pgpool", f"{RELEASE}-{NAME}-postgresql"
 INSTANCES = f"{RELEASE}-{NAME}-postgresql"
 """The name of the StatefulSet."""
 DNS_CACHE_S = 30
+PASSES_SUPERUSER_PASSWORD = 16
+"""Earlier charts give the instances no generated password for postgres, and the first start then fails."""
 
 
 @dataclass(frozen=True)
@@ -72,6 +74,8 @@ class OldRelease:
         pgpool = _component(self.chart.pgpool_image)
         if self.user != "postgres":
             postgresql |= {"username": self.user, "database": self.user}
+            if int(version.partition(".")[0]) < PASSES_SUPERUSER_PASSWORD:
+                postgresql["postgresPassword"] = "of-the-superuser"
         values: dict[str, Any] = {"postgresql": postgresql, "pgpool": pgpool}
         if self.is_dependency:
             values = {NAME: values}
@@ -113,9 +117,13 @@ class OldRelease:
         time.sleep(DNS_CACHE_S)
         self("delete", "pod", self.pods[0], "--wait=false")
         eventually(
-            lambda: self.sql("SELECT pg_is_in_recovery()", pod=self.pods[0]), "t".__eq__, within=DEADLINES.healthy
+            lambda: self.sql("SELECT pg_is_in_recovery()", pod=self.pods[0]),
+            "t".__eq__,
+            within=DEADLINES.healthy,
         )
         # The old pgpool finds the new primary only when its liveness probe restarts it.
         self("delete", "pod", "--selector=app.kubernetes.io/component=pgpool", "--grace-period=1")
         ready = "get", "pods", "--output=jsonpath={.items[*].status.containerStatuses[0].ready}"
-        eventually(lambda: self(*ready).split(), (["true"] * (self.instances + 1)).__eq__, within=DEADLINES.healthy)
+        eventually(
+            lambda: self(*ready).split(), (["true"] * (self.instances + 1)).__eq__, within=DEADLINES.healthy
+        )
