@@ -132,9 +132,13 @@ class CopyBack:
         for number, table in enumerate(differing):
             self.report(f"{ours}: copying back: {number} of {len(differing)} tables")
             _replace_rows(reader, writer, table, parameters)
+        # A deferred ALWAYS trigger would otherwise run at the commit, after the comparison.
+        writer.rows("SET CONSTRAINTS ALL IMMEDIATE")
         round_floats(source, writer, reader)
         if differing and (left := self._differing(f"{ours}: comparing rows again", writer, reader, tables)):
-            raise MoveError(f"the rows of {left[0]} still differ after the copy; something else writes to it")
+            raise MoveError(
+                f"the rows of {left[0]} still differ after the copy; an ALWAYS trigger or a client writes to it"
+            )
         copy_sequences(reader, writer, sequences)
         self.scope.close(reader)
         return len(differing)

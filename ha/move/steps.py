@@ -25,6 +25,10 @@ __all__ = ["reopen", "run_step"]
 log = logging.getLogger("ha.move")
 RETRY_S, RETRY_MAX_S = 15.0, 3600.0
 """The back-off after a failed copy, because each copy is a load on the source."""
+RESTORED_BEFORE_THE_CLEANUP = (
+    "the state of the move is from a backup or from before `ha unlock`, so the source is left as it is. Drop any"
+    " replication slot there that starts with {}, and remove `move` from the settings"
+)
 RESTORED_ON_THE_WAY_BACK = (
     "the state of the move is from a backup or from before `ha unlock`, in the middle of `ha move reopen`. Run that"
     " command again"
@@ -262,7 +266,7 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
         state = move.save(replace(state if state.result else _with_verdict(state, memory), is_loaded=False))
         memory.final_comparison = None
     if state.lineage not in ("", memory.lineage):
-        return []
+        return [RESTORED_BEFORE_THE_CLEANUP.format(state.name)] if state.is_published else []
     source, state = move.locate(scope, state)
     state, blockers = _guard_source(move, scope, source, state)
     if state.is_published:

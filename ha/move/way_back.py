@@ -15,7 +15,8 @@ from ha.move import source_fence, stand_in
 from ha.move.context import ERRORS, Context
 from ha.move.copy_back import STANDBYS_S, WITH_A_DUMP, CopyBack
 from ha.move.scope import MoveError, Scope, brief
-from ha.move.source import Source
+from ha.move.source import Source, remove_objects
+from ha.move.source_restart import reset_parameters
 from ha.move.state import State
 
 __all__ = ["begin", "close_here", "why_not_copied"]
@@ -76,6 +77,10 @@ def close_here(move: Context, state: State) -> State | None:
 
 def _close_and_copy(move: Context, scope: Scope, state: State) -> State:
     source, state = move.locate(scope, state)
+    if state.is_published:
+        # A backup from before the cleanup was restored, and no later phase would clean up.
+        remove_objects(scope, source, state.databases)
+        state = reset_parameters(move, scope, move.save(replace(state, is_published=False)))
     here, poolers = move.target.admin(scope), move.platform.poolers
     poolers.update(poolers.addresses())
     move.announce("clients held")

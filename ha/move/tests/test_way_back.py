@@ -257,3 +257,28 @@ def test_the_advice_fits_after_a_restore_and_after_the_removal_of_move(switched)
     assert (reopen(switched)["phase"], ids(switched.source)) == ("reopened", {1, 2})
     with closing(switched.target.connect("repmgr")) as session:
         assert "has returned it to its source" in _abandoned(session, switched.declared)["shop"]
+
+
+def test_a_backup_from_before_the_cleanup_can_go_back(move):
+    move.source.sql(LEDGER)
+    move.until_ready()
+    move.mover.command("switch")
+    move.epoch, move.lineage = 2, "restored"
+    assert "from a backup" in str(move.tick()["blockers"])
+    assert (reopen(move, copies=False)["phase"], move.source.sql(LEFTOVERS)) == ("reopened", [])
+
+
+def test_a_deferred_trigger_cannot_change_rows_after_their_comparison(move):
+    move.config["pause"] = True
+    application(
+        move.source,
+        "CREATE TABLE ledger (id int); CREATE TABLE audit (id int); CREATE FUNCTION note() RETURNS trigger"
+        " LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.audit VALUES (NEW.id); RETURN NULL; END';"
+        " CREATE CONSTRAINT TRIGGER note AFTER INSERT ON ledger INITIALLY DEFERRED FOR EACH ROW"
+        " EXECUTE FUNCTION note(); ALTER TABLE ledger ENABLE ALWAYS TRIGGER note",
+    )
+    move.until_ready()
+    move.switch()
+    application(move.target, "INSERT INTO ledger VALUES (1)")
+    assert "public.audit still differ" in reopen(move)["failed_reopen"]
+    assert move.source.sql("TABLE audit") == []
