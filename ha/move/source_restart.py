@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 import psycopg2
+import psycopg2.errors
 
 from ha.move import repmgr, source_fence
 from ha.move.checks import Finding, ServerFacts
@@ -31,6 +32,8 @@ log = logging.getLogger("ha.move")
 DOWN_S, RECOVERY_S = 240.0, 30.0
 """How long the command waits for the primary, and then for the standbys and each repmgrd."""
 UNNOTICED_S, SETTLE_S = 10.0, 90.0
+ANSWER_S = 2.0
+"""The wait for the answer to the restart. A slow server still runs the statement afterwards."""
 GIVE_UP_S = 600.0
 """Failover is turned on again without an instance that has not answered for this long, once another one answers."""
 PARAMETERS = "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size') <> '-1'"
@@ -156,7 +159,7 @@ def _restart_primary(move: Context, source: Source) -> tuple[str, float]:
             try:
                 _hold_clients(move, scope, session)
                 down_s = DOWN_S
-                _begin_restart(session)
+                _begin_restart(source, next(iter(move.state.databases.values())))
                 _await_primary(scope, source, move.state, started)
                 down_s = time.monotonic() - began
             finally:
@@ -204,11 +207,17 @@ def _hold_clients(move: Context, scope: Scope, session: Session) -> None:
     source_fence.terminate_idle_from(scope, session, poolers, roles, list(move.state.databases.values()))
 
 
-def _begin_restart(session: Session) -> None:
-    [(pg_ctl, data)] = session.rows(PATHS)
-    # The shutdown may end this session before it has answered.
-    with suppress(psycopg2.OperationalError):
-        repmgr.run_shell(session, RESTART.format(pg_ctl=shlex.quote(pg_ctl), data=shlex.quote(data)))
+def _begin_restart(source: Source, database: str) -> None:
+    """Start pg_ctl. The shutdown may end its shell or this session before the answer.
+
+    Before PostgreSQL 16 the new server inherits this session's socket, so libpq would then wait for ever.
+    """
+    with Scope(STEP_S) as scope:
+        session = source.admin(scope, database)
+        [(pg_ctl, data)] = session.rows(PATHS)
+        scope.limit(ANSWER_S)
+        with suppress(psycopg2.OperationalError, psycopg2.errors.ExternalRoutineException):
+            repmgr.run_shell(session, RESTART.format(pg_ctl=shlex.quote(pg_ctl), data=shlex.quote(data)))
 
 
 def _await_primary(scope: Scope, source: Source, state: State, started: object) -> None:

@@ -1,13 +1,14 @@
 """When a source with repmgr may be restarted. e2e/bitnami restarts real ones."""
 
+import time
 from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
-from ha.move import source_restart
+from ha.move import repmgr, source_restart
 from ha.move.repmgr import Cluster, Instance, Node, problems
-from ha.move.scope import MoveError
+from ha.move.scope import MoveError, Scope
 from ha.move.source_restart import PENDING, settling_s
 from ha.move.state import State, next_step
 from ha.move.tests.servers import until
@@ -116,3 +117,25 @@ def test_a_failover_that_is_off_is_forgotten_for_an_unreachable_source_only_afte
     assert "failover is off" in move.tick()["step"]
     move.mover.command("stop")
     assert move.run_until(lambda status: status["finished"])["step"] == ""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("query", "more"), [("SELECT pg_sleep(9)", ""), ("SELECT WHERE false", "sleep 9")])
+def test_a_shutdown_that_overtakes_its_command_neither_fails_nor_delays_the_restart(
+    move, monkeypatch, query, more
+):
+    def run_slowly(session, script):
+        session.rows(f"COPY ({query}) TO PROGRAM %s", (script + more,))
+
+    monkeypatch.setattr(repmgr, "run_shell", run_slowly)
+    move.tick()
+    state, [(started,)] = move.context.state, move.source.sql(source_restart.STARTED)
+    with Scope() as scope:
+        source, _ = move.context.locate(scope, state)
+        began = time.monotonic()
+        try:
+            source_restart._begin_restart(source, "shop")
+            assert time.monotonic() - began < 30
+        finally:
+            source_restart._await_primary(scope, source, state, started)
+            move.source.run("pg_ctl", "stop", "--mode=immediate", f"--pgdata={move.source.folder}/data")
