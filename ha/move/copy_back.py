@@ -78,7 +78,7 @@ class CopyBack:
                     f" the source. {WITH_A_DUMP}"
                 )
 
-    def run(self) -> int:
+    def run(self, require_primary: Callable[[], object]) -> int:
         """Copy while neither side accepts writes, and return the number of tables that have differed."""
         self.report("comparing the schema")
         self.check()
@@ -89,6 +89,8 @@ class CopyBack:
         self._admin().run("ALTER ROLE {} SET session_replication_role = replica", source.name)
         self.target.create_roles(self.scope, ())
         writers = {ours: source.reader(self.scope, theirs) for ours, theirs in self.state.databases.items()}
+        # A later primary terminates these sessions. One that has already opened the source could not.
+        require_primary()
         count = sum(self._copy_database(source, ours, writer) for ours, writer in writers.items())
         self._commit(writers.values())
         self.scope.close(*writers.values())

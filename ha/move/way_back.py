@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from dataclasses import replace
+from functools import partial
 
 from ha.base.twin_logins import TWINNED, twin
 from ha.move import source_fence, stand_in
@@ -93,7 +94,7 @@ def _close_and_copy(move: Context, scope: Scope, state: State) -> State:
     move.announce("target closed")
     if state.copies_back:
         _require_no_writers(move, scope, state)
-        count = _copy_back(move, scope, source, state).run()
+        count = _copy_back(move, scope, source, state).run(partial(move.save, state))
         log.info("move: copied %d tables back to the source", count)
         move.memory.step = "waiting until the source's standbys have the copy"
         source_fence.await_standbys(

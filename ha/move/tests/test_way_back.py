@@ -14,6 +14,7 @@ from ha.databases.create_and_alter import _abandoned
 from ha.databases.declared import Database, Role
 from ha.move import copy_back
 from ha.move.scope import MoveError
+from ha.move.source import create_reader
 from ha.move.tests.servers import refusal, server, until
 from ha.move.tests.test_after_the_switch import application
 from ha.move.tests.test_move_with_servers import (
@@ -282,3 +283,14 @@ def test_a_deferred_trigger_cannot_change_rows_after_their_comparison(move):
     application(move.target, "INSERT INTO ledger VALUES (1)")
     assert "public.audit still differ" in reopen(move)["failed_reopen"]
     assert move.source.sql("TABLE audit") == []
+
+
+def test_an_agent_that_cannot_confirm_that_it_is_primary_writes_nothing_to_the_source(switched, monkeypatch):
+    def create_late(*arguments):
+        home = switched.context._home.connection.info.backend_pid
+        switched.target.sql(f"SELECT pg_terminate_backend({home}, 5000)")
+        return create_reader(*arguments)
+
+    monkeypatch.setattr(copy_back, "create_reader", create_late)
+    assert reopen(switched)["failed_reopen"]
+    assert (ids(switched.source), switched.source.sql(LEFTOVERS)) == ({1}, [])
