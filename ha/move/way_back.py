@@ -27,6 +27,7 @@ HOLD_S = 600.0
 """Clients wait this long at most, and then get errors until the copy has ended."""
 PLATFORM_ROLES = [name for role in TWINNED for name in (role, twin(role))]
 """These, and the roles that start with kube_flask, have what PUBLIC has, but do not write to the moved databases."""
+CLOSED_ROLES = "SELECT rolname::text FROM pg_roles WHERE NOT rolcanlogin"
 PREPARED = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()"
 
 
@@ -88,7 +89,8 @@ def _close_and_copy(move: Context, scope: Scope, state: State) -> State:
     source_fence.await_logins(scope, here)
     for role in move.target.open_roles(scope, state.roles):
         here.run("ALTER ROLE {} NOLOGIN", role)
-    source_fence.terminate(scope, here, state.roles, state.databases)
+    # This includes an undeclared role that the operator has just closed, because its sessions go on.
+    source_fence.terminate(scope, here, here.column(CLOSED_ROLES), state.databases)
     # This fails on a former primary, whose successor may have newer rows.
     move.save(state)
     move.announce("target closed")

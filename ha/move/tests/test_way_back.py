@@ -294,3 +294,11 @@ def test_an_agent_that_cannot_confirm_that_it_is_primary_writes_nothing_to_the_s
     monkeypatch.setattr(copy_back, "create_reader", create_late)
     assert reopen(switched)["failed_reopen"]
     assert (ids(switched.source), switched.source.sql(LEFTOVERS)) == ({1}, [])
+
+
+def test_the_session_of_a_role_that_was_closed_by_hand_ends_too(switched):
+    with closing(switched.target.log_in("report")) as session:
+        switched.declared = replace(switched.declared, roles={"shop": Role(databases=("shop",))})
+        switched.target.sql("ALTER ROLE report NOLOGIN")
+        assert reopen(switched)["phase"] == "reopened"
+        assert refusal(lambda: rows(session, "SELECT 1"))
