@@ -31,18 +31,22 @@ COPIED = ".copied-by-import"
 
 
 def folder_of(settings: Path) -> Path:
-    """Return the folder that belongs to a settings file."""
-    return settings.with_name("migration" if settings.name == MY_YAML.name else f"{settings.stem}-migration")
+    """Return the folder that belongs to a settings file. An application often has a `migration` of its own."""
+    short = settings.with_name("migration")
+    is_free = settings.name == MY_YAML.name and not _is_foreign(short)
+    return short if is_free else settings.with_name(f"{settings.stem}-migration")
 
 
 def refuse_foreign(folder: Path) -> None:
     """Raise UsageError if the folder exists, and import did not write it."""
+    if _is_foreign(folder):
+        raise UsageError(f"{folder} exists; choose another name with --out, or write into it with --force")
+
+
+def _is_foreign(folder: Path) -> bool:
     try:
         is_ours = (folder / STEPS).is_file() and (folder / STEPS).read_bytes().startswith(TITLE.encode())
-        if folder.exists() and not is_ours and (folder.is_file() or any(folder.iterdir())):
-            raise UsageError(
-                f"{folder} exists; choose another name with --out, or write into it with --force"
-            )
+        return folder.exists() and not is_ours and (folder.is_file() or any(folder.iterdir()))
     except OSError as error:
         raise UsageError(f"{folder} cannot be read ({error.strerror})") from None
 

@@ -192,10 +192,14 @@ def test_a_wrong_chart_is_refused(capsys, options, error):
 
 
 def test_a_folder_of_the_user_is_not_written_to(capsys):
-    write({"values.yaml": SHOP, "migration/steps.md": "mine"})
+    write({"values.yaml": SHOP, "migration/steps.md": "mine", "my-migration/a": "mine"})
     assert command.main(["values.yaml", *NAMES]) == 2
     assert "migration exists" in capsys.readouterr().err
     assert (Path("migration/steps.md").read_text(), Path("my.yaml").exists()) == ("mine", False)
+    Path("my-migration/a").unlink()
+    assert command.main(["values.yaml", *NAMES]) == 0
+    assert "--apply my-migration/step-2.yaml" in Path("my-migration/steps.md").read_text()
+    assert [one.name for one in Path("migration").iterdir()] == ["steps.md"]
 
 
 def test_a_copied_password_is_announced(capsys):
