@@ -21,6 +21,8 @@ __all__ = ["Cluster", "Instance", "Node", "pause", "problems", "read", "resume",
 
 PATIENCE_S = 900
 """How long a repmgrd that has lost the primary during the pause waits for it, also if the pause ends meanwhile."""
+PRIMARY_PATIENCE_S = 600
+"""The primary's repmgrd gives up earlier, so that its container restarts while the standbys still wait."""
 RELOAD_S = 30.0
 MARK = "# kube-flask"
 DATABASE = """
@@ -134,7 +136,8 @@ def pause(scope: Scope, cluster: Cluster) -> None:
     """Return when no repmgrd can promote a standby, or exit for lack of a primary. Raises MoveError."""
     before = {one: set(one.session.column(LOCAL_SESSIONS)) for one in cluster.instances}
     for one in cluster.instances:
-        lines = f"\\nreconnect_attempts={PATIENCE_S} {MARK}\\nreconnect_interval=1 {MARK}\\n"
+        attempts = PRIMARY_PATIENCE_S if one.is_primary else PATIENCE_S
+        lines = f"\\nreconnect_attempts={attempts} {MARK}\\nreconnect_interval=1 {MARK}\\n"
         run_shell(one.session, f"printf '{lines}' >> {shlex.quote(one.config_file)} && kill -HUP {one.pid}")
 
     def has_reloaded(one: Instance) -> bool:
