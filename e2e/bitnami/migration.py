@@ -95,6 +95,7 @@ class Migration:
         self.run(
             f"helm install {RELEASE} {chart} {where} --create-namespace -f values.yaml --wait --timeout 10m"
         )
+        self.old.wait_started()
         if fails_over:
             self.old.fail_over()
         self.old.sql(f"SET ROLE {self.old.user}", *SCHEMA, *statements)

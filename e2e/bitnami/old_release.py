@@ -6,6 +6,7 @@ import shutil
 import tarfile
 import time
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -111,6 +112,14 @@ class OldRelease:
         assert len(found) == 1, f"the primaries are {found}"
         return found[0]
 
+    def wait_started(self) -> None:
+        """Wait until repmgrd runs everywhere. A pod can be ready while its scripts still restart PostgreSQL."""
+        for pod in self.pods:
+            running = partial(
+                self.kubectl, *self.in_instance(pod, "psql -qAtc 'SELECT repmgr.repmgrd_is_running()'")
+            )
+            eventually(running, "t\n".__eq__, within=DEADLINES.healthy)
+
     def fail_over(self) -> None:
         """Delete the pod of instance 0, and wait until it has returned as a standby."""
         # If it could not resolve the others yet, it would return as a second primary.
@@ -121,6 +130,7 @@ class OldRelease:
             "t".__eq__,
             within=DEADLINES.healthy,
         )
+        self.wait_started()
         # The old pgpool finds the new primary only when its liveness probe restarts it.
         self("delete", "pod", "--selector=app.kubernetes.io/component=pgpool", "--grace-period=1")
         ready = "get", "pods", "--output=jsonpath={.items[*].status.containerStatuses[0].ready}"
