@@ -9,11 +9,12 @@ from e2e.bitnami.migration import Migration
 from e2e.bitnami.old_release import INSTANCES, SECRET, SERVICE
 from e2e.support.waiting import eventually
 
-__all__ = ["add", "delete", "remove", "switch"]
+__all__ = ["add", "assert_failover_is_on", "delete", "remove", "switch"]
 
-FAILOVER_IS_ON = (
-    "psql -qAtc 'SELECT repmgr.repmgrd_is_paused()'; grep -c kube-flask /opt/bitnami/repmgr/conf/repmgr.conf || true"
-)
+FAILOVER_IS_ON = """
+psql -qAtc 'SELECT repmgr.repmgrd_is_paused()'
+grep -c kube-flask /opt/bitnami/repmgr/conf/repmgr.conf || true
+"""
 ENDING = "--output=jsonpath={.items[*].metadata.deletionTimestamp}"
 
 
@@ -39,6 +40,11 @@ def switch(migration: Migration) -> None:
     assert migration.old.sql("SELECT count(*) FROM writes") == rows
     migration.assert_old_instances_undisturbed(migration.steps["add"][0])
     migration.assert_nothing_lost("new")
+    assert_failover_is_on(migration)
+
+
+def assert_failover_is_on(migration: Migration) -> None:
+    """Assert that no old instance has a paused repmgrd, or kube-flask's lines in its configuration."""
     for pod in migration.old.pods:
         assert migration.old.kubectl(*migration.old.in_instance(pod, FAILOVER_IS_ON)).split() == ["f", "0"]
 

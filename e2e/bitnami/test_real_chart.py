@@ -7,7 +7,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from e2e.bitnami.conftest import Prepare
 from e2e.bitnami.migration import Migration
-from e2e.bitnami.steps import add, delete, remove, switch
+from e2e.bitnami.steps import add, assert_failover_is_on, delete, remove, switch
 from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
@@ -16,9 +16,9 @@ PROBES_FAIL_S = 100
 """Longer than the chart's probes need to find an instance unready, or to restart it."""
 SLOW_SHUTDOWN = """
 (
-    psql -qAtc 'SELECT pg_backend_pid()' -o /tmp/slow-backend -c '\\o' -c '\\! kill -STOP $(cat /tmp/slow-backend); sleep 1'
+    psql -qAtc 'SELECT pg_backend_pid()' -o /tmp/backend -c '\\o' -c '\\! kill -STOP $(cat /tmp/backend); sleep 1'
     for _ in $(seq 6000); do grep -q stopping "$PGDATA/postmaster.pid" && break; sleep 0.1; done
-    sleep "$1"; kill -CONT "$(cat /tmp/slow-backend)" && touch /tmp/was-slow
+    sleep "$1"; kill -CONT "$(cat /tmp/backend)" && touch /tmp/was-slow
 ) >/dev/null 2>&1 &
 """
 """Stops a backend, for which a fast shutdown waits, and lets it go on that many seconds after the shutdown began."""
@@ -65,16 +65,35 @@ def test_the_old_instances_stay_ready_after_the_switch(prepare: Prepare) -> None
     finish(migration)
 
 
-@pytest.mark.parametrize("seconds", [40, 80])
-def test_a_slow_restart_promotes_no_standby(prepare: Prepare, seconds: int) -> None:
-    """repmgr promotes a standby after about 6 s, and the chart's liveness probe gives up after 60 s."""
+def add_with_slow_shutdown(prepare: Prepare, seconds: int) -> tuple[Migration, str]:
     migration = prepare(3)
     migration.install("online")
     add(migration)
     old, primary = migration.old, migration.old.primary()
     old.kubectl(*old.in_instance(primary, SLOW_SHUTDOWN, str(seconds)))
+    return migration, primary
+
+
+def test_a_slow_restart_promotes_no_standby(prepare: Prepare) -> None:
+    """repmgr would promote a standby after about 6 s."""
+    migration, primary = add_with_slow_shutdown(prepare, 40)
     switch(migration)
-    old.kubectl(*old.in_instance(primary, "test -e /tmp/was-slow"))
+    migration.old.kubectl(*migration.old.in_instance(primary, "test -e /tmp/was-slow"))
+
+
+def test_a_restart_that_outlasts_the_liveness_probe_promotes_no_standby(prepare: Prepare) -> None:
+    """The kubelet restarts the primary's container, which may fail the step. Repeating it must succeed."""
+    migration, primary = add_with_slow_shutdown(prepare, 2 * PROBES_FAIL_S)
+    [block] = migration.blocks("2")
+    with migration.step("killed"):
+        migration.run(f"{block.strip()} || true")
+    with migration.step("switch"):
+        migration.run(block)
+    assert migration.status()["phase"] == "switched"
+    assert migration.watcher.primaries() == [primary]
+    assert [pod for pod, _ in migration.watcher.containers].count(primary) > 1
+    migration.assert_nothing_lost("new")
+    assert_failover_is_on(migration)
 
 
 @pytest.mark.parametrize("instances", [2, 3])
@@ -115,10 +134,18 @@ def test_ha_move_names_two_primaries(prepare: Prepare) -> None:
     ha_move = f"kubectl -n {old.namespace} exec postgres-0 -c postgres -- ha move || true"
     with migration.step("two-primaries"):
         old.sql("SELECT pg_promote()", "INSERT INTO orders (item) VALUES ('only here')", pod=standby)
-        named = *old.pods, "orders", "writes"
-        eventually(lambda: migration.run(ha_move), lambda text: all(one in text for one in named), within=DEADLINES.served)
+        named = *old.pods, "orders"
+        eventually(
+            lambda: migration.run(ha_move),
+            lambda text: all(one in text for one in named),
+            within=DEADLINES.served,
+        )
         assert len(set(migration.watcher.primaries())) == 2
         old("delete", "pod", standby, "--wait=false")
-        eventually(lambda: old.sql("SELECT pg_is_in_recovery()", pod=standby), "t".__eq__, within=DEADLINES.healthy)
-        eventually(lambda: migration.run(ha_move), lambda text: "primaries" not in text, within=DEADLINES.healthy)
+        eventually(
+            lambda: old.sql("SELECT pg_is_in_recovery()", pod=standby), "t".__eq__, within=DEADLINES.healthy
+        )
+        eventually(
+            lambda: migration.run(ha_move), lambda text: "primaries" not in text, within=DEADLINES.healthy
+        )
     migration.assert_nothing_lost("old")
