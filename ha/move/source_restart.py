@@ -21,7 +21,7 @@ from ha.move import repmgr, source_fence
 from ha.move.checks import Finding, ServerFacts
 from ha.move.context import ERRORS, STEP_S, Context
 from ha.move.scope import MoveError, Scope, Session, brief
-from ha.move.source import Source, servers
+from ha.move.source import SeveralPrimaries, Source, servers
 from ha.move.source_disk import free_mb
 from ha.move.state import State
 from ha.move.switch import drain
@@ -29,7 +29,7 @@ from ha.move.switch import drain
 __all__ = ["assess", "reset_parameters", "restart", "resume_failover", "settling_s"]
 
 log = logging.getLogger("ha.move")
-DOWN_S, RECOVERY_S = 240.0, 30.0
+DOWN_S, RECOVERY_S = 240.0, 90.0
 """How long the command waits for the primary, and then for the standbys and each repmgrd."""
 UNNOTICED_S, SETTLE_S = 10.0, 90.0
 ANSWER_S = 2.0
@@ -114,7 +114,7 @@ def restart(move: Context, *, disconnect: bool) -> str:
         name, down_s = _restart_primary(move, source)
     except ERRORS as error:
         raise MoveError(
-            f"the restart has failed ({brief(error)}); `ha move` shows the state of the source"
+            f"the restart has failed ({brief(error)}); repeat the command when `ha move` shows no obstacle"
         ) from error
     return f"restarted PostgreSQL on {name} in {down_s:.1f} s, without a failover{limit}"
 
@@ -149,7 +149,7 @@ def _restart_primary(move: Context, source: Source) -> tuple[str, float]:
     """Return the primary's name and its downtime. After any failure, a later step turns failover on again."""
     assert move.state is not None
     down_s = 0.0
-    move.save(replace(move.state, failover_off_until=time.time() + STEP_S + DOWN_S + SETTLE_S))
+    move.save(replace(move.state, failover_off_until=time.time() + STEP_S + DOWN_S + RECOVERY_S + SETTLE_S))
     try:
         with Scope(STEP_S) as scope:
             cluster = _prepare(move, scope, source)
@@ -239,7 +239,13 @@ def _await_recovery(move: Context, before: Source) -> None:
     def why_not() -> str:
         assert move.state is not None
         with Scope(STEP_S, shares=True) as scope:
-            source, state = move.locate(scope, move.state)
+            try:
+                source, state = move.locate(scope, move.state)
+            except SeveralPrimaries:
+                raise
+            except MoveError as error:
+                # After a slow restart, the primary has no name in DNS until its pod is ready again.
+                return brief(error)
             if (source.address, source.timeline) != (before.address, before.timeline):
                 raise MoveError("the source has failed over during its restart")
             if source.admin(scope, next(iter(state.databases.values()))).column(PARAMETERS) != ["logical"]:
@@ -247,7 +253,7 @@ def _await_recovery(move: Context, before: Source) -> None:
             return next(repmgr.problems(read_cluster(move, scope, state)), "")
 
     if why := _poll(why_not, RECOVERY_S):
-        log.warning("move: the source has not recovered from its restart yet: %s", why)
+        raise MoveError(f"the source has not recovered yet: {why}")
 
 
 def _poll(why_not: Callable[[], str], within_s: float) -> str:
