@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -88,8 +87,8 @@ class Memory:
     needs_restart: bool = False
     """Whether the source lacks a parameter that `ha move restart` can set."""
     split: list[str] = field(default_factory=list)
-    split_at: float = -math.inf
-    """When `split`, the description of the source's several primaries, was made."""
+    split_at: float = 0.0
+    """When `split`, the description of the source's several primaries, is made again."""
     trial: Trial | None = None
     trial_error: str = ""
     trial_at: float = 0.0

@@ -20,8 +20,8 @@ __all__ = ["Mover"]
 log = logging.getLogger("ha.move")
 IDLE_S, WATCH_S, CHECK_S = 0.5, 2.0, 5.0
 """The pause between two steps: on a standby, while there is a copy, and otherwise."""
-SPLIT_S = 60.0
-"""The rows of several primaries are compared this often."""
+SPLIT_SHARE = 0.2
+"""The share of the time that goes into comparing the rows of several primaries."""
 
 
 class Mover:
@@ -56,9 +56,9 @@ class Mover:
 
     def _describe_split(self, error: SeveralPrimaries) -> list[str]:
         memory, state = self._move.memory, self._move.state
-        if state and time.monotonic() - memory.split_at > SPLIT_S:
+        if state and (began := time.monotonic()) >= memory.split_at:
             memory.split = several_primaries.describe(error.primaries, list(state.databases.values()))
-            memory.split_at = time.monotonic()
+            memory.split_at = began + max(CHECK_S, (time.monotonic() - began) / SPLIT_SHARE)
             log.error("move: %s", "; ".join(memory.split))
         return memory.split
 
