@@ -23,6 +23,7 @@ SERVICE, SECRET = f"{RELEASE}-{NAME}-pgpool", f"{RELEASE}-{NAME}-postgresql"
 INSTANCES = f"{RELEASE}-{NAME}-postgresql"
 """The name of the StatefulSet."""
 DNS_CACHE_S = 30
+REQUESTS = {"cpu": "250m", "memory": "256Mi"}
 PASSES_SUPERUSER_PASSWORD = 16
 """Earlier charts give the instances no generated password for postgres, and the first start then fails."""
 
@@ -46,10 +47,13 @@ class Chart:
 
 
 def _component(image: str) -> dict[str, Any]:
-    """Return the values for an image. The default CPU limits would throttle a small machine."""
+    """Return the values for an image. It keeps the chart's default requests, without its limits."""
     registry, _, rest = image.partition("/")
     repository, _, tag = rest.partition(":")
-    return {"image": {"registry": registry, "repository": repository, "tag": tag}, "resourcesPreset": "none"}
+    return {
+        "image": {"registry": registry, "repository": repository, "tag": tag},
+        "resources": {"requests": REQUESTS},
+    }
 
 
 @dataclass(frozen=True)
