@@ -91,7 +91,10 @@ def _container(settings: Settings) -> k8s.Container:
         security_context=CONTAINER_SECURITY_CONTEXT,
         # The port is open only while the pooler pods have a server for its sessions.
         readiness_probe=k8s.Probe(
-            tcp_socket=k8s.TcpSocketAction(port=int_or_string(PORT)), period_seconds=2, failure_threshold=2
+            tcp_socket=k8s.TcpSocketAction(port=int_or_string(PORT)),
+            period_seconds=2,
+            failure_threshold=2,
+            timeout_seconds=5,
         ),
         lifecycle=k8s.Lifecycle(pre_stop=k8s.LifecycleHandler(sleep=k8s.SleepAction(seconds=DRAIN_S))),
     )
