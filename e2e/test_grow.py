@@ -1,29 +1,25 @@
 """Volumes are expanded while clients write. No pod restarts, and manifests with the new size apply cleanly."""
 
-import json
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from chaos.kube import COMPONENT
 from chaos.targets.kind import KindTarget
 from cluster.deploy import APPLY
 from cluster.manifests import folder
 from cluster.operations.installation import SAVED_STATEFUL_SET
 from cluster.settings import Settings
-from cluster.volumes import Claim, claim_of, number
+from cluster.volumes import number
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import kube_flask_command
+from e2e.support.resizer import POSTGRES, claims, expanding, resize
 from e2e.support.waiting import eventually
 
 pytestmark = pytest.mark.storage
 
-POSTGRES = f"--selector={COMPONENT}=postgres"
 GROWN_S = 120
 
 
@@ -32,10 +28,6 @@ def grow(settings: Settings, size: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         command, cwd=settings.root, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     )
-
-
-def claims(kubectl: Kubectl) -> list[Claim]:
-    return [claim_of(item) for item in kubectl.get("persistentvolumeclaims", POSTGRES)]
 
 
 def pods(kubectl: Kubectl) -> dict[str, tuple[str, int]]:
@@ -47,30 +39,6 @@ def pods(kubectl: Kubectl) -> dict[str, tuple[str, int]]:
         )
         for pod in kubectl.get("pods", POSTGRES)
     }
-
-
-def patch(kubectl: Kubectl, kind: str, name: str, change: dict[str, Any], *options: str) -> None:
-    kubectl("patch", kind, name, "--type=merge", f"--patch={json.dumps(change)}", *options)
-
-
-def resize(kubectl: Kubectl) -> None:
-    """Imitate a CSI external-resizer: update the PersistentVolume first, then the claim's status."""
-    for item in kubectl.get("persistentvolumeclaims", POSTGRES):
-        claim = claim_of(item)
-        if not claim.has(claim.asked):
-            capacity = {"capacity": {"storage": claim.asked}}
-            patch(kubectl, "persistentvolume", item["spec"]["volumeName"], {"spec": capacity})
-            patch(kubectl, "persistentvolumeclaim", claim.name, {"status": capacity}, "--subresource=status")
-
-
-@contextmanager
-def expanding(kubectl: Kubectl, storage_class: str) -> Iterator[None]:
-    """Set allowVolumeExpansion on a storage class until the context exits."""
-    patch(kubectl, "storageclass", storage_class, {"allowVolumeExpansion": True})
-    try:
-        yield
-    finally:
-        patch(kubectl, "storageclass", storage_class, {"allowVolumeExpansion": None})
 
 
 @pytest.fixture
