@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from functools import partial
 from itertools import chain
 from operator import itemgetter
@@ -23,6 +24,7 @@ from ha.backup.report import warnings as backup_warnings
 from ha.base.names import installation_options, named
 from ha.base.settings import MAX_VOTERS, NO_BACKUPS, Backup, Member, Settings
 from ha.commands.client_access import Problem, access_problems, connections_line, limit_warnings, with_checks
+from ha.commands.image_age import image_lines, old_package_warnings
 from ha.commands.missing_objects import MissingObjects
 from ha.commands.unlock_advice import unlock_advice
 from ha.corruption.report import corruption_problems, corruption_warnings
@@ -108,6 +110,7 @@ class Report:
             *slow,
             *limit_warnings([*self.nodes, *self.pools]),
             *pending_upgrade(self.nodes),
+            *old_package_warnings([*self.nodes, *self.pools], datetime.now(UTC).date()),
             *undone,
             *site.warnings(self.nodes),
             *backup_warnings(self.nodes, self.backup, time.time()),
@@ -392,6 +395,8 @@ def render(report: Report, cluster: str, console: Console) -> None:
     console.print(table)
     for pool in report.pools:
         console.print(_pooler_line(pool), highlight=False, markup=False)
+    for image in image_lines([*report.nodes, *report.pools]):
+        console.print(image, highlight=False, markup=False, soft_wrap=True)
     lines = connections_line(report.nodes), backup_line(report.nodes, time.time()), site.line(report.nodes)
     for line in filter(None, (*lines, *(node.get("not_backed_up") for node in report.nodes))):
         console.print(line, highlight=False, markup=False)

@@ -17,6 +17,7 @@ from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.report import families as backup_families
 from ha.backup.restore_from_backup import RecoveryTarget
 from ha.base.credentials import Accepted
+from ha.base.image import image_contents
 from ha.base.process import CommandFailed
 from ha.base.settings import MAX_VOTERS, SettingsError
 from ha.base.terminations import termination_families
@@ -110,6 +111,8 @@ class Endpoints:
         self, instance: Instance, decider: Decider, blocks: Callable[[], Sequence[Block]] = tuple
     ) -> None:
         self._blocks = blocks
+        # Read here, so that no status request waits for a program to run.
+        self._image = image_contents()
         self._instance, self._decider, self._ask = instance, decider, decider.requests.ask
         self.serving = ServingApi(instance)
         self._registry = registry(
@@ -170,6 +173,7 @@ class Endpoints:
                 *self._instance.actions.altered.warnings(self._instance.settings.me),
                 *self._instance.set_aside.warnings,
             ),
+            **({"image": self._image} if self._image else {}),
             **({"blocks": [vars(one) for one in blocks]} if (blocks := self._blocks()) else {}),
             **({"early_warnings": early} if (early := self._instance.early_warnings.warnings) else {}),
             **({"not_backed_up": line} if (line := self._instance.early_warnings.not_backed_up) else {}),
