@@ -16,7 +16,7 @@ from pathlib import Path
 
 from ha.base.atomic_file import sync_folder
 from ha.postgres.running_server import require_no_server
-from ha.postgres.tablespaces import tablespaces_of
+from ha.postgres.tablespaces import is_inside, relink, tablespaces_of
 
 __all__ = [
     "SET_ASIDE",
@@ -104,6 +104,7 @@ def remove_data(data: Path, reason: Reason, beat: Callable[[], None] = lambda: N
         names = itertools.chain([SET_ASIDE], (f"{SET_ASIDE}.{number}" for number in itertools.count(2)))
         kept = next(data.with_name(name) for name in names if not data.with_name(name).exists())
         log.warning("decision set %s aside as %s: %s", data.name, kept.name, reason)
+        _make_inner_links_relative(data)
         data.rename(kept)
     else:
         log.info("decision delete %s: %s", data.name, reason)
@@ -135,6 +136,19 @@ def remove_unused_tablespaces(spaces: Path, beat: Callable[[], None] = lambda: N
                 _remove_folder(space, beat)
         if not any(home.iterdir()):
             home.rmdir()
+
+
+def _make_inner_links_relative(data: Path) -> None:
+    """Keep the tablespaces that were created inside PGDATA with this data, whatever its name and place become.
+
+    Their links name PGDATA by its absolute path, where other data will be.
+    """
+    pgdata = data.with_name("pgdata")
+    for link in (data / "pg_tblspc").glob("*"):
+        if link.is_symlink() and is_inside(link, pgdata):
+            inner = link.resolve().relative_to(pgdata.resolve())
+            if (data / inner).is_dir():
+                relink(link, Path("..") / inner)
 
 
 def _tablespaces_in_use(root: Path, without: Path | None = None) -> set[Path]:

@@ -17,6 +17,7 @@ from tempfile import mkdtemp
 from ha.base.atomic_file import sync_folder
 from ha.postgres.data_directory import Volume
 from ha.postgres.running_server import require_no_server
+from ha.postgres.tablespaces import is_inside, relink
 from ha.postgres.version import major_of
 
 __all__ = ["finish_tablespace_moves", "vacate_tablespace_locations"]
@@ -32,9 +33,11 @@ def vacate_tablespace_locations(volume: Volume, starting: Path) -> None:
     own = {location for link, location in links.items() if _data_of(link) == starting}
     for link, location in links.items():
         is_private = location.name.startswith(SUBFOLDER) or location.is_relative_to(volume.spaces.resolve())
+        # WAL can name a location inside PGDATA, but none inside data that is set aside.
+        is_private |= _data_of(link) != volume.pgdata and is_inside(location, _data_of(link))
         if location not in own and not is_private and _folders(link, location):
             require_no_server(_data_of(link))
-            _relink(volume, link, _empty_subfolder(location))
+            relink(link, _empty_subfolder(location))
     finish_tablespace_moves(volume)
 
 
@@ -77,12 +80,3 @@ def _empty_subfolder(location: Path) -> Path:
     subfolder = next(empty, None) or Path(mkdtemp(prefix=SUBFOLDER, dir=location))
     sync_folder(location)
     return subfolder
-
-
-def _relink(volume: Volume, link: Path, target: Path) -> None:
-    # Not in pg_tblspc, where a crash would leave it as one more tablespace.
-    new = volume.root / "tablespace.new"
-    new.unlink(missing_ok=True)
-    new.symlink_to(target)
-    new.replace(link)
-    sync_folder(link.parent)

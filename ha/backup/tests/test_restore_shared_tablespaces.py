@@ -63,6 +63,16 @@ def test_a_restore_and_its_undo_spare_the_tablespaces_of_the_set_aside_data(live
     assert len(live.run("find", "near", "/mnt/fast", "-name", "PG_*_*").split()) == 2
 
 
+def test_set_aside_data_keeps_a_tablespace_that_was_inside_pgdata(live):
+    live.psql(AFTER_THE_BACKUP.replace("postgresql/near", "postgresql/pgdata/near"))
+    stop(live)
+    live.steps("set_aside", "restore_to_the_point")
+    assert rows_in(live, "pgdata") == AT_THE_POINT
+    # The manual advises to start a copy.
+    live.run("mv", "pgdata.before", "/tmp/copy")
+    assert rows_in(live, "/tmp/copy") == AT_THE_END
+
+
 def test_a_clone_from_a_backup_spares_the_tablespaces_of_the_present_data(live):
     live.psql(AFTER_THE_BACKUP)
     stop(live)

@@ -130,6 +130,18 @@ def test_a_tablespace_is_removed_with_the_last_data_that_uses_it(tmp_path: Path)
     assert list(space.iterdir()) == [], "the location itself belongs to the user"
 
 
+@pytest.mark.parametrize("name", ["pgdata", "pgdata.aside"])
+def test_a_tablespace_inside_pgdata_stays_with_its_data_and_counts_once(tmp_path: Path, name: str) -> None:
+    volume = Volume(tmp_path)
+    make_data(volume.pgdata, space=volume.pgdata / "inner").rename(tmp_path / name)
+    remove_data(tmp_path / name, NO_COPY)
+    make_data(volume.pgdata, space=volume.pgdata / "inner")
+    assert (volume.before / "pg_tblspc" / "16384").resolve() == volume.before / "inner"
+    assert bytes_in(volume.before) // 2**20 == 1
+    remove_data(volume.before, COPY)
+    assert (volume.pgdata / "inner" / "PG_17_1" / "table").exists()
+
+
 def test_a_clone_gets_new_tablespace_directories_and_spares_those_of_set_aside_data(tmp_path: Path) -> None:
     volume = Volume(tmp_path)
     [first] = new_tablespace_paths(volume.spaces, {"/var/fast": 16384}).values()
