@@ -104,16 +104,18 @@ class ArchiveReader(PgBackRest):
         dumps = self._transactions(folders, _from_the_end(found[-1]) if found else ())
         return next(filter(None, (last_commit_in(dump, one.timeline) for one, dump in dumps)), None)
 
-    def has_point(self, stanza: Stanza, of: Sequence[Span], name: str, say: Say = lambda text: None) -> bool:
-        """Return whether a restore point of that name can be reached. For an unknown name, this reads all WAL."""
+    def find_point(
+        self, stanza: Stanza, of: Sequence[Span], name: str, say: Say = lambda text: None
+    ) -> int | None:
+        """Return the LSN of a late restore point of that name that can be reached, or None after reading all spans."""
         folders = ArchiveFolders(self, stanza)
         for span in reversed(of):
             first = span.backups[0]
             later = reversed(span.wal[first.last - span.wal[0].number :])
             for lsn in self._points(folders, later, name, say):
                 if lsn >= first.stop and (span.is_listed or _has_no_gap(folders, span, lsn)):
-                    return True
-        return False
+                    return lsn
+        return None
 
     def has_early_point(self, stanza: Stanza, first: Backup, name: str, say: Say = lambda text: None) -> bool:
         """Return whether the WAL that is left from before the end of the first backup has that restore point."""

@@ -41,6 +41,7 @@ __all__ = [
     "last_needed",
     "newest_history",
     "reachable",
+    "recent",
     "search_distances",
     "sound",
     "spans",
@@ -259,6 +260,17 @@ def spans(stanza: Stanza, listed: Sequence[Stretch], assumed: Sequence[Stretch] 
         for backups, run in found
         if backups
     ]
+
+
+def recent(of: Sequence[Span], days: int) -> list[Span]:
+    """Return the spans without the backups that ended more than `days` before the newest one.
+
+    The last backup before that time stays, so that the spans still cover all of those days.
+    """
+    times = [one.ended for span in of for one in span.backups]
+    since = max((at for at in times if at <= max(times) - days * 86400), default=0)
+    cut = (replace(span, backups=tuple(one for one in span.backups if one.ended >= since)) for span in of)
+    return [span for span in cut if span.backups]
 
 
 def first_needed(stanza: Stanza, wanted: RecoveryPoint) -> int:

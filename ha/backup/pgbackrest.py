@@ -33,6 +33,7 @@ from ha.base.atomic_file import put
 from ha.base.process import run
 from ha.base.settings import Settings, SettingsError
 from ha.postgres.cloning.clone import run_copy
+from ha.postgres.limits.parallel_jobs import parallel_jobs
 from ha.postgres.sessions.platform_sessions import options
 from ha.postgres.wal.wal_names import (
     Ancestor,
@@ -58,11 +59,16 @@ __all__ = [
 FOLDER_DIGITS = 16
 """pgBackRest stores a segment in a folder that is named for this many first digits of the segment's name."""
 SECONDS = 120
-"""The timeout of every command that neither copies nor deletes backups; pgBackRest gives up by itself before that."""
+"""The timeout of a command with a fixed number of requests, and for how long a listing may make no progress.
+
+pgBackRest gives up a request by itself before that.
+"""
 SPACE_S = 10
 """The timeout of the request for the free space. It is short, because that also runs while a backup is watched."""
 COPIES = 8
 """The number of parallel processes of a restore. It can be high, because the instance serves no clients meanwhile."""
+BACKUP_CPU_SHARE = 0.5
+"""The share of the container's cores that a backup may use. The primary serves its clients meanwhile."""
 AWAY = "[invalid]"
 """The stanza name that `pgbackrest info` reports when it cannot reach the repository."""
 SESSION = {"PGOPTIONS": options()}
@@ -122,8 +128,12 @@ class PgBackRest:
         of = [f"--stanza={lineage}"] if lineage else []
         return ["pgbackrest", f"--config={self._config}", *of, *words]
 
-    def _run(self, *words: str, lineage: str = "", timeout_s: float = SECONDS) -> str:
-        return run(self.command(*words, lineage=lineage), timeout_s=timeout_s, beat=self._beat, env=SESSION)
+    def _run(self, *words: str, lineage: str = "", timeout_s: float | None = SECONDS) -> str:
+        """Run a command, and return its output. Without `timeout_s`, it runs for as long as it makes progress."""
+        command = self.command(*words, lineage=lineage)
+        if timeout_s is None:
+            return run_copy(command, beat=self._beat, env=SESSION, stalled_s=SECONDS, in_memory=True)
+        return run(command, timeout_s=timeout_s, beat=self._beat, env=SESSION)
 
     def create(self, lineage: str) -> None:
         """Create the stanza, or check it if it exists. This works only on the primary."""
@@ -141,8 +151,11 @@ class PgBackRest:
         # pgBackRest compares only sizes and timestamps. Another instance's files may match in both and still have
         # other content.
         words = (f"--type={kind}", "--start-fast", "--no-archive-check", "--no-resume", "--no-expire-auto")
-        origin = annotation_options(owner, continues)
-        return ["nice", "-n", "15", *self.command(*origin, *words, "backup", lineage=lineage)]
+        origin, jobs = (
+            annotation_options(owner, continues),
+            f"--process-max={parallel_jobs(BACKUP_CPU_SHARE)}",
+        )
+        return ["nice", "-n", "15", *self.command(*origin, jobs, *words, "backup", lineage=lineage)]
 
     def expire(self, lineage: str, full_backups: int) -> list[str]:
         """Return the command that deletes all backups and WAL from before this many of the newest full backups."""
@@ -174,10 +187,14 @@ class PgBackRest:
 
     def fetch(self, lineage: str, data: Path) -> str:
         """Return PostgreSQL's restore_command for replaying the archive."""
-        return " ".join(self.command(f"--pg1-path={data}", "archive-get", "%f", '"%p"', lineage=lineage))
+        return " ".join(self.fetch_file(lineage, data, "%f", '"%p"'))
 
-    def stanzas(self, timeout_s: float = SECONDS) -> list[Stanza]:
-        """Return the stanzas of all lineages."""
+    def fetch_file(self, lineage: str, data: Path, name: str, to: Path | str) -> list[str]:
+        """Return the command that copies one archived file for the replay of `data`."""
+        return self.command(f"--pg1-path={data}", "archive-get", name, str(to), lineage=lineage)
+
+    def stanzas(self, timeout_s: float | None = None) -> list[Stanza]:
+        """Return the stanzas of all lineages. That takes a few requests for each, and more for years of WAL."""
         found = stanzas(self._run("--output=json", "info", timeout_s=timeout_s))
         if away := next((each for each in found if each.lineage == AWAY), None):
             raise OSError(away.why)
@@ -253,7 +270,8 @@ class PgBackRest:
         return self._list(_archive(stanza) + within)
 
     def _list(self, folder: str) -> dict[str, dict[str, float]]:
-        listed: dict[str, dict[str, float]] = json.loads(self._run("--output=json", "repo-ls", folder))
+        output = self._run("--output=json", "repo-ls", folder, timeout_s=None)
+        listed: dict[str, dict[str, float]] = json.loads(output)
         return listed
 
     def forget(self, lineage: str) -> None:

@@ -88,6 +88,11 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
         messages.append(
             f"the last backup is {age(now - status['last'])} old, and one is due every {settings.every_h} h"
         )
+    if settings.on and (full := status["last_full"]) and now - full > 2 * settings.full_every_d * DAY_S:
+        messages.append(
+            f"the last full backup is {age(now - full)} old, and no later backup or WAL can expire: "
+            "run `ha backup --full --wait`, and avoid switchovers until it ends"
+        )
     messages += _retention_warnings(status, now)
     untested_s = _untested_s(status, now)
     if settings.test_every_d and untested_s is not None and untested_s > 2 * settings.test_every_d * DAY_S:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from ha.backup.archive_reader import ArchiveReader
@@ -27,11 +28,12 @@ from ha.backup.recovered_server import Connect, recovered_server
 from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.backup.replayed_tablespaces import ReplayedTablespaces, remove_stale_links
 from ha.backup.succession import CURRENT, NONE, current, installation_of, newer_data_warning
+from ha.backup.wal_prefetch import WalPrefetch
 from ha.base.atomic_file import sync_folder
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.databases.platform_tables import ARCHIVE, LINEAGES, OWN_LINEAGE
-from ha.postgres.cloning.clone import run_copy
+from ha.postgres.cloning.clone import Abandoned, run_copy
 from ha.postgres.cloning.private_server import prepare_recovery
 from ha.postgres.config.alter_system import AlterSystem, read_table, standby_floor
 from ha.postgres.config.files import render_config
@@ -219,18 +221,7 @@ class Restoring:
         timeline = tool.timeline(stanza)
         # Read this first, so that a failed request does not waste a restore of hours.
         histories, read_at = tool.histories() if self._installation else [], time.time()
-        for number, backup in enumerate(chosen, 1):
-            try:
-                self._copy(stanza, backup)
-                owners = self._replay(stanza, wanted, timeline)
-            except CommandFailed as error:
-                if number == len(chosen) or not is_for_an_older_one(error.output, wanted):
-                    raise
-                log.warning(
-                    "restoring %s failed, trying the previous backup: %s", backup.label, failed(error)
-                )
-                continue
-            break
+        owners = self._restore_one_of(chosen, stanza, spans, wanted, timeline)
         former = self._volume.root / REPLACED
         if self._installation:
             replaced = former.read_text() if former.exists() else ""
@@ -238,6 +229,50 @@ class Restoring:
         self._volume.adopt_incoming()
         (self._volume.root / TARGET).unlink(missing_ok=True)
         former.unlink(missing_ok=True)
+
+    def _restore_one_of(
+        self,
+        chosen: list[Backup],
+        stanza: Stanza,
+        spans: Sequence[Span],
+        wanted: RecoveryPoint,
+        timeline: str,
+    ) -> set[str]:
+        """Restore the first of these backups that reaches the target, and return what `_replay` returns."""
+        must_search = bool(wanted.name)
+        while True:
+            backup, *chosen = chosen
+            try:
+                self._copy(stanza, backup)
+                return self._replay(stanza, wanted, timeline)
+            except CommandFailed as error:
+                if not (chosen and is_for_an_older_one(error.output, wanted)):
+                    raise
+                if must_search and chosen[1:]:
+                    chosen, must_search = self._before_point(chosen, stanza, spans, wanted.name), False
+                if not chosen:
+                    raise
+                log.warning("restoring %s failed, trying an older backup: %s", backup.label, failed(error))
+
+    def _before_point(
+        self, backups: list[Backup], stanza: Stanza, spans: Sequence[Span], name: str
+    ) -> list[Backup]:
+        """Return the backups that end before the restore point. Each other one would cost a restore and a replay."""
+
+        def say(text: str) -> None:
+            if why := self._unwanted():
+                raise Abandoned(why)
+            log.info("%s", text)
+
+        try:
+            lsn = self.tool.find_point(stanza, spans, name, say)
+        except CommandFailed as error:
+            # The segment that cannot be read may come after the restore point.
+            log.warning("the search for the restore point failed: %s", failed(error))
+            return backups
+        if lsn is None:
+            raise Unreachable(f"{stanza.lineage} has no restore point {name!r} after its first backup")
+        return [one for one in backups if one.stop <= lsn]
 
     def _lineage(self, target: RecoveryTarget) -> str:
         """Return the lineage to restore. If the settings ask for it, log a warning if another one has newer data."""
@@ -302,7 +337,8 @@ class Restoring:
     def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
         """Attempt the replay once, with the limits (such as max_connections) that are configured now."""
         data = self._volume.incoming
-        fetch = self.tool.fetch(stanza.lineage, data)
+        prefetch = WalPrefetch(data, partial(self.tool.fetch_file, stanza.lineage, data))
+        fetch = prefetch.restore_command(self.tool.fetch(stanza.lineage, data))
         recovery = recovery_options(fetch, wanted, timeline)
 
         def beat() -> None:
@@ -310,9 +346,14 @@ class Restoring:
             self.tool.refresh_credentials()
             self._beat()
 
+        def unwanted() -> str | None:
+            # Unlike `beat`, this is called only until the replay ends.
+            prefetch.poll()
+            return self._unwanted()
+
         with ExitStack() as running:
-            with _without_alter_system(data):
-                server = recovered_server(self._settings, data, recovery, beat, self._unwanted)
+            with _without_alter_system(data), closing(prefetch):
+                server = recovered_server(self._settings, data, recovery, beat, unwanted)
                 folder, connect = running.enter_context(server)
             with closing(connect(HOME)) as session, session.cursor() as cursor:
                 cursor.execute(LINEAGES)

@@ -71,7 +71,7 @@ def _plan(settings: Settings, request: Request) -> None:
 
     if str(wanted) == "latest" and (why := archive_all()):
         raise Refused(f"the latest WAL is not archived: {why}")
-    find_backups(tool, lineage, wanted, archive_all, log.info)
+    find_backups(tool, lineage, wanted, archive_all, log.info, search_all=bool(request.lineage))
     exact = replace(request, at=str(wanted), lineage=lineage)
     print(json.dumps({"request": asdict(exact), "target": wanted.spoken}))
 

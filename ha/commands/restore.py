@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ha.backup.archive_reader import ArchiveReader
-from ha.backup.catalog import Backup, choose, reachable
+from ha.backup.catalog import Backup, choose, reachable, recent
 from ha.backup.catch_up import catch_up
 from ha.backup.lineage import recorded
 from ha.backup.pgbackrest import failed
@@ -36,6 +36,8 @@ from ha.site.report import phase
 __all__ = ["RestoreRefused", "done", "find_backups", "restore", "too_small"]
 
 MB = 1 << 20
+SEARCH_D = 28
+"""How many days of WAL are read for a restore point, which may be mistyped. The default retention keeps fewer."""
 
 
 class RestoreRefused(Exception):
@@ -78,7 +80,8 @@ def _confirm_target(
     def archive_all() -> str:
         return catch_up(settings, primary, say=say)
 
-    chosen = find_backups(tool, name, wanted, archive_all if name == present else lambda: "", say)
+    archive = archive_all if name == present else lambda: ""
+    chosen = find_backups(tool, name, wanted, archive, say, search_all=bool(lineage))
     if why := too_small(chosen[0], nodes):
         raise RestoreRefused(why)
     has_data = any(node.get("whole") for node in nodes)
@@ -156,21 +159,24 @@ def find_backups(
     wanted: RecoveryPoint,
     archive_all: Callable[[], str],
     say: Callable[[str], None] = print,
+    *,
+    search_all: bool = False,
 ) -> list[Backup]:
     """Return the backups from which the recovery target can be reached.
 
     archive_all: archives the primary's latest WAL, and returns an error message if it cannot.
+    search_all: search for a restore point in more than the last SEARCH_D days.
     Raises RestoreRefused, CommandFailed and OSError.
     """
     if wanted.at and wanted.at > datetime.now(UTC):
         raise RestoreRefused(f"{wanted.spoken} is in the future")
     # Archive first if the target is a restore point. It is usually recent, and the search for one that is not archived
-    # yet would read the whole WAL archive.
+    # yet would read weeks of WAL.
     why = archive_all() if wanted.name else ""
-    chosen = _choose_backups(tool, lineage, wanted, say)
+    chosen = _choose_backups(tool, lineage, wanted, say, search_all=search_all)
     if wanted.at and isinstance(chosen, str):
         why = archive_all()
-        chosen = _choose_backups(tool, lineage, wanted, say)
+        chosen = _choose_backups(tool, lineage, wanted, say, search_all=search_all)
     if isinstance(chosen, str):
         late = f"; the latest WAL is not archived: {why}" if why else ""
         has_others = any(stanza.backups and stanza.lineage != lineage for stanza in tool.stanzas())
@@ -180,15 +186,23 @@ def find_backups(
 
 
 def _choose_backups(
-    tool: ArchiveReader, lineage: str, wanted: RecoveryPoint, say: Callable[[str], None]
+    tool: ArchiveReader, lineage: str, wanted: RecoveryPoint, say: Callable[[str], None], *, search_all: bool
 ) -> list[Backup] | str:
     stanza = tool.stanza(lineage)
     if why := why_unsupported(stanza.major, "the backup"):
         return why
     spans = tool.spans(stanza, wanted)
     chosen = choose(stanza, wanted, spans)
-    if not wanted.name or isinstance(chosen, str) or tool.has_point(stanza, spans, wanted.name, say):
+    if not wanted.name or isinstance(chosen, str):
         return chosen
+    searched = spans if search_all else recent(spans, SEARCH_D)
+    if tool.find_point(stanza, searched, wanted.name, say) is not None:
+        return chosen
+    if searched[0].begins > spans[0].begins:
+        return (
+            f"{lineage} has no restore point {wanted.name!r} since {shown(searched[0].begins)}. "
+            f"To search back to {shown(spans[0].begins)}, add --lineage {lineage}"
+        )
     first = f"the first backup of {lineage}, which was completed at {shown(spans[0].begins)}"
     if tool.has_early_point(stanza, spans[0].backups[0], wanted.name, say):
         return f"the restore point {wanted.name!r} is older than {first}; nothing before that can be restored"

@@ -7,6 +7,7 @@ A success is reported to the primary.
 from __future__ import annotations
 
 import logging
+import math
 import sys
 import time
 from contextlib import closing
@@ -26,6 +27,7 @@ from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
 from ha.postgres.cloning.clone import run_copy
 from ha.postgres.data_directory import Volume
+from ha.postgres.limits.parallel_jobs import parallel_jobs
 from ha.postgres.sessions.platform_sessions import HOME
 from ha.site.report import phase
 
@@ -35,10 +37,10 @@ log = logging.getLogger("ha.prove")
 LIMIT_S = 10.0
 REPORT_S, POLL_S = 120.0, 2.0
 """How long the result waits for a primary. A test of hours must not count as failed because of a failover."""
-CHECK_S = 24 * 3600.0
-"""How long pg_amcheck may do no I/O. It equals the deadline of the whole Job.
+CHECK_S = math.inf
+"""How long pg_amcheck may do no I/O. It is idle while the server checks one table or index, however large.
 
-The limit is so long because pg_amcheck is idle while the server checks one table or index, however large.
+The Job's deadline, which follows the volume's size, ends a check that hangs.
 """
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
 """The databases that `pg_amcheck --all` checks."""
@@ -59,7 +61,8 @@ class RestoreTest:
         unblock(connect)
         _secure_amcheck(connect)
         where = ["--host", str(folder), "--port", str(self._settings.port), "--username", "postgres"]
-        command = ["pg_amcheck", *where, "--all", "--install-missing", "--heapallindexed"]
+        what = ["--all", "--install-missing", "--heapallindexed"]
+        command = ["pg_amcheck", *where, *what, f"--jobs={parallel_jobs()}"]
         run_copy(command, beat=lambda: None, env=SESSION, stalled_s=CHECK_S)
         with closing(connect(HOME)) as session, session.cursor() as cursor:
             cursor.execute(HEARTBEAT)

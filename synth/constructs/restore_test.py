@@ -15,7 +15,14 @@ from synth.constructs.pod import CONFIG_DIR, POD_NAME, SECRETS_DIR, container_re
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
 from synth.constructs.stateful_set import volume_claim_spec
 from synth.constructs.tls_volume import tls_mounts, tls_volumes
-from synth.constructs.volumes import config_volume, empty_dir, mount, secret_volume, tmp_volume
+from synth.constructs.volumes import (
+    INSTANCE_TMP_SIZE,
+    config_volume,
+    empty_dir,
+    mount,
+    secret_volume,
+    tmp_volume,
+)
 from synth.settings import Settings
 from synth.settings.quantity import memory_bytes
 
@@ -69,7 +76,7 @@ def add_restore_test(chart: Construct, settings: Settings) -> None:
             *backup_volumes(settings),
             *tls_volumes(settings, is_server=False),
             empty_dir("run", "16Mi"),
-            tmp_volume(),
+            tmp_volume(INSTANCE_TMP_SIZE),
             empty_dir("shm", "64Mi"),
         ],
         pods=settings.postgres.pods,

@@ -72,6 +72,13 @@ def restore(look=lambda folder, connect: None):
     Restoring(SETTINGS, VOLUME, lambda: None, lambda: None, look).run(RecoveryTarget(LINEAGE, "latest"))
 
 
+def restore_with_slow_fetches():
+    """Each file that restore_command must fetch itself takes a second more, and is noted in /tmp/direct."""
+    fetch = PgBackRest.fetch
+    PgBackRest.fetch = lambda *given: f"{{ echo %f >>/tmp/direct; sleep 1; {fetch(*given)}; }}"
+    restore()
+
+
 def set_aside():
     VOLUME.give_up(NoKnownCopy("a restore replaces it"))
 

@@ -86,7 +86,7 @@ class Primary:
                 word
                 for word in command
                 if word.startswith("--")
-                and not any(one in word for one in ("config", "annotation", "retention"))
+                and not any(one in word for one in ("config", "annotation", "retention", "process-max"))
             )
         )
         self.there.append(

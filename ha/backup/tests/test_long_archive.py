@@ -3,6 +3,7 @@
 import json
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 
@@ -10,6 +11,7 @@ from ha.backup.archive_folders import RECENT
 from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, Stanza, choose
 from ha.backup.recovery_target import RecoveryPoint
+from ha.commands.restore import RestoreRefused, find_backups
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, segment_named, show_lsn
 
 pytestmark = pytest.mark.full
@@ -120,4 +122,15 @@ def test_a_restore_point_behind_a_gap_that_the_overview_hides_is_refused(setting
     year.point = 340 * DAY + 100
     [span] = year.spans(year.whole, RecoveryPoint(name="here"))
     span = replace(span, backups=span.backups[340:])
-    assert year.has_point(year.whole, [span], "here") is is_reached
+    assert (year.find_point(year.whole, [span], "here") is not None) is is_reached
+
+
+def test_a_restore_point_is_searched_in_four_weeks_of_wal_unless_the_lineage_is_named(settings, monkeypatch):
+    monkeypatch.setattr("ha.commands.restore.why_unsupported", lambda *_: None)
+    year, wanted = Year(settings), RecoveryPoint(name="here")
+    year.point, year.stanzas = 335 * DAY, lambda: [year.whole]
+    find = partial(find_backups, year, year.whole.lineage, wanted, lambda: "", lambda text: None)
+    advice = f"'here' since 1970-12-03 .* back to 1970-01-01 .*, add --lineage {year.whole.lineage}"
+    with pytest.raises(RestoreRefused, match=advice):
+        find()
+    assert find(search_all=True)

@@ -154,7 +154,7 @@ class Archive(ArchiveReader):
         self.dumps, self.read = dumps, list[int]()
         self.history = f"1\t0/{3 * SEGMENT_BYTES:X}\tx\n"
 
-    def _run(self, *words: str, lineage: str = "") -> str:
+    def _run(self, *words: str, **_: object) -> str:
         if "repo-get" in words:
             assert words[-1] == f"archive/{LINEAGE}/17-1/00000002.history"
             return self.history
@@ -231,11 +231,11 @@ def test_a_restore_point_is_looked_for_from_the_end(settings: Settings) -> None:
     archive = Archive(settings, {57: "desc: RESTORE_POINT here\n", 1: "desc: RESTORE_POINT early\n"})
     made = stanza(1, 1)
     of = archive.spans(made, RecoveryPoint(name="here"))
-    assert archive.has_point(made, of, "here")
+    assert archive.find_point(made, of, "here")
     assert {60, 59, 58, 57} <= set(archive.read) <= set(range(40, 61))
-    assert not archive.has_point(made, of, "her")
+    assert not archive.find_point(made, of, "her")
     later = [replace(span, backups=span.backups[1:]) for span in of]
-    assert not archive.has_point(made, later, "early")
+    assert not archive.find_point(made, later, "early")
 
 
 def test_global_session_timeouts_do_not_abort_a_backup() -> None:

@@ -64,6 +64,7 @@ def test_without_backups_nothing_is_reported() -> None:
         ({"broken": True}, "WAL was lost before it was archived"),
         ({"backlog": 40}, "40 WAL segments are waiting to be archived"),
         ({"last": NOW - 3 * 86400}, "the last backup is 3 d old, and one is due every 24 h"),
+        ({"last_full": NOW - 15 * 86400}, "the last full backup is 15 d old"),
         ({"proven": NOW - 20 * 86400}, "no restore test has succeeded for 20 d"),
         ({"damaged": ["F"]}, "backup F has damaged pages"),
     ],

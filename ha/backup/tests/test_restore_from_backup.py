@@ -6,6 +6,7 @@ import subprocess
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
+from unittest.mock import Mock
 
 import pytest
 
@@ -65,6 +66,9 @@ class Archive(ArchiveReader):
     def timeline(self, stanza: Stanza) -> str:
         return "7"
 
+    def find_point(self, *_: object) -> int | None:
+        return 1
+
 
 @pytest.mark.parametrize(
     ("at", "said", "tried"),
@@ -115,6 +119,30 @@ def test_an_unusable_backup_falls_back_to_the_previous_one(
         with pytest.raises(CommandFailed):
             restoring.run(RecoveryTarget("20261218-210405-3f9c", at))
         assert seen == tried
+
+
+@pytest.mark.parametrize(
+    ("found", "tried"),
+    [(25, [9, 2]), (None, [9]), (CommandFailed(["zstd"], 1, "damaged"), [9, 8, 7, 6, 5, 4, 3, 2])],
+)
+def test_the_backups_after_a_restore_point_are_not_restored_one_by_one(world, monkeypatch, found, tried):
+    instance, seen = world.instance, []
+    restoring = Restoring(instance.settings, instance.volume, lambda: None, instance.why_cancelled)
+    restoring.tool = Archive(instance.settings)
+    backups = tuple(Backup(str(number), True, number, stop=10 * number) for number in range(10))
+
+    def replay(*_):
+        if seen[-1] > 2:
+            raise CommandFailed(["postgres"], 1, f"FATAL:  {tested.TOO_EARLY}")
+
+    monkeypatch.setattr(restoring.tool, "stanza", lambda lineage: Stanza(lineage, backups))
+    monkeypatch.setattr(restoring.tool, "find_point", Mock(side_effect=[found]))
+    monkeypatch.setattr(restoring, "_copy", lambda stanza, backup: seen.append(backup.ended))
+    monkeypatch.setattr(restoring, "_replay", replay)
+    monkeypatch.setattr(instance.volume, "adopt_incoming", lambda: None)
+    with nullcontext() if found else pytest.raises(Unreachable, match="has no restore point 'here'"):
+        restoring.run(RecoveryTarget("20261218-210405-3f9c", "here"))
+    assert seen == tried
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,7 @@
 """A restore works whatever the server contained. PostgreSQL and pgBackRest are the image's, in separate containers."""
 
 import json
+import re
 import shutil
 import tempfile
 from pathlib import Path
@@ -167,6 +168,18 @@ def test_a_whole_restore_keeps_prepared_transactions_settings_and_tablespaces(sc
     assert b"shared_buffers = '1TB'" in scratch.run("cat", "pgdata/postgresql.auto.conf")
     folders = scratch.run("sh", "-c", "readlink -e $(find pgdata/pg_tblspc -type l)").decode().split()
     assert [one.startswith("/var/lib/postgresql/pgdata.spaces/") for one in folders] == [True] * 4
+
+
+def test_a_replay_takes_most_segments_from_the_prefetch(folder):
+    with pod(folder, "postgres-0") as live, pod(folder, "scratch") as scratch:
+        live.steps("create", "back_up")
+        live.psql("CREATE TABLE t ();" + "INSERT INTO t DEFAULT VALUES; SELECT pg_switch_wal();" * 12)
+        live.steps("archive")
+        scratch.steps("restore_with_slow_fetches", "start")
+        assert scratch.psql("SELECT count(*) FROM t") == ["12"]
+        direct = set(re.findall(rb"^00000001[0-9A-F]{16}$", scratch.run("cat", "/tmp/direct"), re.MULTILINE))
+        assert 0 < len(direct) < 12
+        assert b"prefetched" not in scratch.run("ls", "pgdata/pg_wal")
 
 
 def test_a_new_tablespace_outside_the_scratch_pods_volumes_is_named_with_the_remedy(folder):

@@ -1,20 +1,26 @@
 """Keys, listing, expiry and a full volume with the real pgBackRest and PostgreSQL, and the built-in S3 server."""
 
+import json
 import os
+import re
 import ssl
 import subprocess
 import threading
 import time
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import partial
+from io import StringIO
 from types import SimpleNamespace
 
 import pytest
+from rich.console import Console
 
 from ha.backup import pgbackrest, repository_config, s3_server
 from ha.backup.archive_index import ArchiveIndex
 from ha.backup.archive_position import ArchiveTerm
 from ha.backup.archive_reader import ArchiveReader
+from ha.backup.backups import READ_EVERY_S
 from ha.backup.completeness import assess
 from ha.backup.expiry import Expiry, full_backups_to_keep
 from ha.backup.failure import failed
@@ -24,9 +30,12 @@ from ha.backup.s3_server import Folder, Server
 from ha.backup.signature import Keys
 from ha.base.process import CommandFailed, run
 from ha.base.tests.test_settings import backup_settings
+from ha.commands.status import Report, render
 from ha.net import certificate_reload
+from ha.node.api import Endpoints
 from ha.postgres.limits.disk_space import disk_space_of
 from ha.postgres.wal.wal_names import Segment
+from ha.quorum.record import Epoch
 from ha.tests.image_programs import image_program
 from ha.tests.local_postgres import BINARIES, local_postgres
 
@@ -195,6 +204,70 @@ def test_only_a_superseded_backup_that_never_had_its_wal_is_discarded(repository
     listing = expiry.run_once(tool, listing, 14, read, partial(run, timeout_s=120))
     assert (listing.stored, expiry.error) == ((good, base, incremental, newest), "")
     assert tool.segments_since(listing.stanza, 0) == wal
+
+
+def test_listings_take_as_long_as_the_repository_keeps_answering(repository, bucket, monkeypatch):
+    tool, back_up = repository
+    back_up("full")
+    handler, delay_s = bucket.server.RequestHandlerClass, 0.5
+    get = handler.do_GET
+
+    def slowly(request):
+        time.sleep(delay_s)
+        get(request)
+
+    monkeypatch.setattr(handler, "do_GET", slowly)
+    monkeypatch.setattr(pgbackrest, "SECONDS", 2)
+    began = time.monotonic()
+    assert tool.stanza(LINEAGE).backups
+    assert time.monotonic() - began > pgbackrest.SECONDS
+    delay_s = 10
+    with pytest.raises(CommandFailed, match="no progress for 2 s"):
+        tool.stanzas()
+
+
+def test_a_backup_with_several_processes_is_complete(repository, monkeypatch):
+    tool, back_up = repository
+    monkeypatch.setattr(pgbackrest, "parallel_jobs", lambda share: 4)
+    output = run([*tool.backup(LINEAGE, "full", owner=OWNER), "--log-level-console=detail"], timeout_s=120)
+    back_up.archive()
+    assert "P02 DETAIL: backup file" in output
+    assert "status: ok" in tool._run("--verbose", "--output=text", "verify", lineage=LINEAGE)
+
+
+def test_the_warnings_follow_the_repository(small_volume, repository, world, monkeypatch):
+    tool, back_up = repository
+    back_up("full")
+    back_up("full")
+    settings = replace(world.instance.settings, backup=backup_settings("volume"))
+    backups, voter = world.instance.backups, world.instance.voter
+    backups._settings, backups._schedule, voter.leads = settings, settings.backup, Epoch(0)
+    archiving, first = backups.archiving, tool.stanza(LINEAGE).backups[0]
+    archiving.tool, archiving.term = tool, ArchiveTerm(Epoch(0), 1, (), 0)
+    archiving.lineage, archiving.is_open, archiving.archived = LINEAGE, True, tool.stanza(LINEAGE).last
+    monkeypatch.setattr(world.postgres, "query", lambda *_, **__: [(int(time.time()),)])
+    # A lineage that has just begun may have a window of any length.
+    monkeypatch.setattr("ha.backup.completeness.began", lambda _: datetime.now(UTC))
+    endpoints = Endpoints(world.instance, world.decider)
+
+    def reported():
+        """Return the runbooks that `ha status` names, the volume's free share, and the metric of a short window."""
+        world.now += READ_EVERY_S + 1
+        backups.run_once()
+        node = json.loads(json.dumps(endpoints.status(None).body))
+        text = StringIO()
+        render(Report((node,), (), (), settings.backup), "kube-flask", Console(file=text, width=400))
+        found = dict(re.findall(r"^kube_flask_(\w+) (\S+)$", endpoints.metrics(None).body, re.MULTILINE))
+        share = float(found["backup_volume_free_bytes"]) / float(found["backup_volume_size_bytes"])
+        return re.findall(r"runbook (\w+)", text.getvalue()), share < 0.25, found["recovery_window_short"]
+
+    assert reported() == ([], False, "0.0")
+    (small_volume / "other").write_bytes(bytes(disk_space_of(small_volume).free - (8 << 20)))
+    assert reported() == (["BackupVolumeAlmostFull"], True, "0.0")
+    (small_volume / "other").unlink()
+    # A bucket's expiry rule deletes the oldest objects first.
+    next(small_volume.rglob(f"{Segment(first.first, 1).name}-*")).unlink()
+    assert reported() == (["RecoveryWindowShort"], False, "1.0")
 
 
 def test_a_lineage_is_deleted_however_long_that_takes(repository, tmp_path, monkeypatch):

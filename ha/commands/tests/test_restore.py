@@ -58,8 +58,8 @@ class Archive:
     def last_commit(self, stanza: Stanza) -> Commit:
         return Commit(datetime.fromtimestamp(self.until, UTC), 1, 1)
 
-    def has_point(self, stanza: Stanza, of: list[Span], name: str, say: Any) -> bool:
-        return name in self.points
+    def find_point(self, stanza: Stanza, of: list[Span], name: str, say: Any) -> int | None:
+        return 1 if name in self.points else None
 
     def has_early_point(self, stanza: Stanza, first: Backup, name: str, say: Any) -> bool:
         return name == "early"

@@ -313,13 +313,19 @@ def run_copy(
     unwanted: Callable[[], str | None] = lambda: None,
     env: Mapping[str, str] | None = None,
     stalled_s: float = STALLED_S,
+    in_memory: bool = False,
 ) -> str:
     """Run a long command without a total time limit, and return its output.
 
     `beat` and `unwanted` are called repeatedly meanwhile. Raises Abandoned if `unwanted` returns a reason, and
-    CommandFailed if the command fails or does no I/O for `stalled_s`.
+    CommandFailed if the command fails or does no I/O for `stalled_s`. in_memory: the output is a result, which a full
+    /tmp must not truncate.
     """
-    with tempfile.TemporaryFile("w+", errors="replace") as log_file:
+    with (
+        open(os.memfd_create("output"), errors="replace")
+        if in_memory
+        else tempfile.TemporaryFile("w+", errors="replace")
+    ) as log_file:
         child = subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
