@@ -1,22 +1,45 @@
 # On a tag such as v0.2.0: publishes the three images for amd64 and arm64 in GitHub's registry, and creates a release whose
 # manifests pin them by digest, as does its wheel. Users of either build nothing.
-# Every week: rebuilds the latest release's images with Debian's updates, and replaces its files with the new digests.
+# When rebuild.yml or a person starts it: rebuilds the latest release's images with Debian's updates, and replaces its
+# files with the new digests.
 #
-# This workflow has never run on GitHub. It was checked with actionlint and zizmor, and kube_flask/tests/test_install.py
-# runs publish.sh with a fake docker. GitHub keeps a new image private until its owner makes it public once.
+# This workflow has never run on GitHub. The tests in kube_flask/tests check it with actionlint, and run publish.sh with
+# a fake docker. GitHub keeps a new image private until its owner makes it public once.
 name: release
 on:
   push:
     tags: ["v*"]
-  schedule:
-    - cron: "23 4 * * 2"
+  workflow_call:
   workflow_dispatch:
 permissions: {}
 concurrency:
   group: release
   cancel-in-progress: false
 jobs:
+  choose:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    outputs:
+      tag: ${{ steps.tag.outputs.tag }}
+    permissions:
+      contents: read # to list the tags of a private repository
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - name: Choose the release
+        id: tag
+        run: |
+          tag=$(git tag --sort=-version:refname | grep --extended-regexp --max-count=1 '^v[0-9.]+$' || true)
+          test "$GITHUB_EVENT_NAME" != push || tag=$GITHUB_REF_NAME
+          echo "tag=$tag" >> "$GITHUB_OUTPUT"
+          # Before the first release, the schedule has nothing to do. Only a run that a person started fails.
+          test -n "$tag" || { echo "there is no release yet: push a tag such as v1.0.0"; test "$GITHUB_EVENT_NAME" = schedule; }
+
   release:
+    needs: choose
+    if: needs.choose.outputs.tag != ''
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     outputs:
@@ -31,17 +54,16 @@ jobs:
           persist-credentials: false
           fetch-depth: 0
       - name: Check out the release, and verify that its tag matches the version
+        env:
+          TAG: ${{ needs.choose.outputs.tag }}
         run: |
-          tag=$(git tag --sort=-version:refname | grep --extended-regexp --max-count=1 '^v[0-9.]+$' || true)
-          test "$GITHUB_EVENT_NAME" != push || tag=$GITHUB_REF_NAME
-          test -n "$tag" || { echo "there is no release yet: push a tag such as v1.0.0"; exit 1; }
-          git checkout --quiet "$tag"
+          git checkout --quiet "$TAG"
           make .make/python
           version=$(.venv/bin/python -c 'from synth.settings import RELEASE; print(RELEASE)')
-          test "$tag" = "v$version" || { echo "the tag is $tag, the version is $version"; exit 1; }
+          test "$TAG" = "v$version" || { echo "the tag is $TAG, the version is $version"; exit 1; }
           # A rebuild needs a new tag, because nodes do not pull a tag that they already have.
           test "$GITHUB_EVENT_NAME" = push || version=$version-$(date --utc +%Y%m%d%H%M)
-          printf '%s\n' "RELEASE=$tag" "VERSION=$version" >> "$GITHUB_ENV"
+          printf '%s\n' "RELEASE=$TAG" "VERSION=$version" >> "$GITHUB_ENV"
           # Registry names must be lowercase.
           echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY,,}" >> "$GITHUB_ENV"
       - uses: docker/setup-qemu-action@96fe6ef7f33517b61c61be40b68a1882f3264fb8 # v4.2.0
@@ -70,6 +92,8 @@ jobs:
   # Lets `gh attestation verify oci://IMAGE@DIGEST --repo OWNER/NAME` confirm the repository and commit of an image.
   attest:
     needs: release
+    # GitHub attests for a private repository only with Enterprise Cloud. There, set the repository variable ATTEST to true.
+    if: ${{ !github.event.repository.private || vars.ATTEST == 'true' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
