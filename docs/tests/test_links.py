@@ -11,6 +11,7 @@ ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 BESIDE_THE_CODE = (
     "CONTRIBUTING.md",
+    "SECURITY.md",
     "results/README.md",
     "results/mutants.md",
     "prove/README.md",
