@@ -8,7 +8,8 @@ from typing import Literal
 import requests
 
 from cluster import docker
-from cluster.images import packages
+from cluster.content import Stamp
+from cluster.images import package_cache, packages
 from cluster.offline import base, conda
 from cluster.offline.sources import PROBE_TIMEOUT_S, Source
 from cluster.settings import Settings
@@ -78,7 +79,7 @@ def add(shell: Shell, settings: Settings, source: Source, reference: str) -> Non
             args |= packages.build_args(settings, packages.TARGET, major)
         else:
             context = _conda_environment(shell, settings, major)
-            args |= {"BASE": base.name(source)}
+            args |= {"BASE": base.name(source), packages.UPDATED: package_cache.latest(settings)}
         name = reference if major == settings.major else intermediate(major)
         docker.build(shell, context, name, target=packages.TARGET, args=args, dockerfile=file)
 
@@ -96,11 +97,13 @@ def _conda_extensions(settings: Settings, major: int) -> list[str]:
 
 
 def _conda_environment(shell: Shell, settings: Settings, major: int) -> Path:
-    """Return the cached download of a major version. `images --update` downloads it again."""
+    """Return the cached download of a major version. It is downloaded again whenever Debian's packages are."""
     extensions, architecture = _conda_extensions(settings, major), docker.architecture()
     folder = settings.cache / "-".join(["postgresql", str(major), architecture, *extensions])
-    if settings.updated or not folder.is_dir():
+    stamp, updated = Stamp(folder.with_suffix(".updated")), package_cache.latest(settings)
+    if not folder.is_dir() or (updated and not stamp.matches(updated)):
         conda.download_postgres(shell, folder, major, extensions, architecture)
+        stamp.write(updated)
     return folder
 
 

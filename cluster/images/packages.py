@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from cluster.content import content_key
+from cluster.images import package_cache
 from cluster.settings import Settings
 from synth.settings import Postgres
 from synth.settings import Settings as Platform
@@ -36,13 +37,17 @@ def of_major(settings: Settings, major: int) -> list[str]:
 
 def build_args(settings: Settings, target: str, major: int = DEFAULT) -> dict[str, str]:
     """Return one image's build arguments. Empty ones are omitted, so that Docker's build cache stays valid."""
-    added = " ".join(of_major(settings, major)) if target == TARGET else ""
-    return {name: value for name, value in ((ARGUMENT, added), (UPDATED, settings.updated)) if value}
+    arguments = {ARGUMENT: _added(settings, target, major), UPDATED: package_cache.latest(settings)}
+    return {name: value for name, value in arguments.items() if value}
+
+
+def _added(settings: Settings, target: str, major: int = DEFAULT) -> str:
+    return " ".join(of_major(settings, major)) if target == TARGET else ""
 
 
 def key(settings: Settings, target: str, inputs: Sequence[str], base: str) -> str:
     """Return the content hash of an image's sources, base image and packages."""
-    more = build_args(settings, target).values()
+    more = filter(None, (_added(settings, target), settings.updated))
     return content_key([settings.root / path for path in inputs], base, *more, root=settings.root)
 
 

@@ -6,10 +6,13 @@ synth is the project's cdk8s app, which generates the Kubernetes manifests.
 import os
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Literal, get_args
 
 from cluster import docker, manifests
-from cluster.images import architecture, builder, packages
+from cluster.images import architecture, builder, package_cache, packages
+from cluster.images.package_cache import TIMESTAMP
+from cluster.images.pushed_tags import PushedTags
 from cluster.offline import base
 from cluster.offline.sources import Source
 from cluster.settings import Settings
@@ -19,10 +22,8 @@ from synth.settings.images import is_for_other_major
 
 Tags = Literal["release", "content"]
 TAGS: tuple[Tags, ...] = get_args(Tags)
-UPDATE = re.compile(r"-\d{12}$")
-"""Matches the timestamp that `--update` appends to a tag."""
-WITH_PACKAGES = re.compile(r".+-packages-[0-9a-f]{12}")
-"""Matches the tag that `images` gives to an image with extra packages: the release, then a content hash."""
+WITH_PACKAGES = re.compile(r".+-packages-[0-9a-f]{12}(-\d{12})?")
+"""Matches the tag that `images` gives to an image with extra packages: the release, a content hash, a timestamp."""
 
 
 def by_content(settings: Settings, source: Source, registry: str) -> dict[str, str]:
@@ -64,17 +65,21 @@ def named(settings: Settings, source: Source, registry: str | None, tags: Tags) 
     found = references(names, registry)
     repository, _, tag = found.get(packages.TARGET, "").rpartition(":")
     release = _tag(packages.release(packages.TARGET, settings.major))
-    is_replaced = bool(WITH_PACKAGES.fullmatch(tag)) or is_for_other_major(tag, settings.major)
-    is_own_tag = UPDATE.sub("", tag) != release and not is_replaced
-    if is_replaced:
-        found[packages.TARGET] = f"{repository}:{release}"
+    is_other_major = is_for_other_major(tag, settings.major)
+    if is_other_major or WITH_PACKAGES.fullmatch(tag) or TIMESTAMP.sub("", tag) == release:
+        parts = [release]
+        if settings.packages:
+            # The release tag is reserved for the image without extra packages, and other packages need another tag.
+            key = builder.content_key(
+                replace(settings, updated=""), source, packages.TARGET, base.name(source)
+            )
+            parts += ["packages", key]
+        # Keep the timestamp: under the tag without it, the nodes may still have the image from before the update.
+        timestamp = "" if is_other_major else package_cache.timestamp_of(tag)
+        found[packages.TARGET] = f"{repository}:{'-'.join(filter(None, [*parts, timestamp]))}"
     if settings.updated:
         # Use a new tag, because a node does not pull a tag that it already has.
-        found = {target: f"{UPDATE.sub('', name)}-{settings.updated}" for target, name in found.items()}
-    if settings.packages and not is_own_tag:
-        # The release tag is reserved for the image without extra packages, and other packages need another tag.
-        key = builder.content_key(settings, source, packages.TARGET, base.name(source))
-        found[packages.TARGET] = f"{repository}:{release}-packages-{key}"
+        found = {target: f"{TIMESTAMP.sub('', name)}-{settings.updated}" for target, name in found.items()}
     return found
 
 
@@ -127,12 +132,32 @@ def build(
     source: Source,
     wanted: Mapping[str, str],
     chosen: architecture.Choice,
-    *,
-    rebuild: bool,
+    pushed: PushedTags,
 ) -> list[str]:
-    """Build the images (target → reference) for an architecture, and return those built. Raises StepFailed."""
+    """Build the images (target → reference) with packages no older than those `pushed`, and return their references.
+
+    Raises:
+        StepFailed: a build failed, or the package mirror has older versions.
+
+    """
+    if pushed.unknown:
+        package_cache.renew(settings)
+    package_cache.renew_unless_recent(settings, [*settings.names, *wanted.values()])
     with architecture.building_for(shell, chosen.name):
-        return builder.build(shell, settings, source, wanted, rebuild=rebuild)
+        # Always run the build: a local image of the same name may have older sources or packages.
+        built = builder.build(shell, settings, source, wanted, rebuild=True)
+        if why := pushed.why_older(shell):
+            shell.announce(f"{why} from Docker's cache, so the packages are downloaded again")
+            package_cache.renew(settings)
+            builder.build(shell, settings, source, wanted, rebuild=True)
+            why = pushed.why_older(shell)
+    if why:
+        raise StepFailed(
+            f"{why}, so nothing was pushed",
+            "check this machine's package mirror and its clock, or set another images.tag",
+            has_explained=True,
+        )
+    return built
 
 
 def push_for(shell: Shell, wanted: Mapping[str, str], chosen: architecture.Choice) -> None:
@@ -156,8 +181,13 @@ def steps(
     registry = registry or registry_of(settings.names)
     chosen = architecture.choose(platform, os.environ.get(docker.PLATFORM, ""), registry)
 
+    in_registry = PushedTags()
+
     def wanted() -> dict[str, str]:
         return named(settings, source, registry, tags)
+
+    def to_build() -> dict[str, str]:
+        return {target: one for target, one in wanted().items() if one not in in_registry.final}
 
     def advice() -> str:
         names = settings.names or manifests.image_names(manifests.documents(settings.root / "dist"))
@@ -165,13 +195,17 @@ def steps(
         return f"; add this to your settings: {line}" if line else ""
 
     def build_all(shell: Shell) -> str:
-        # A release tag does not change with the sources, so an existing image may be stale. Always run the build.
-        built = build(shell, settings, source, wanted(), chosen, rebuild=tags == "release")
+        if registry and not settings.updated:
+            with architecture.building_for(shell, chosen.name):
+                in_registry.read(shell, wanted().values())
+        for one in in_registry.final:
+            shell.announce(f"{one} is in the registry, and stays as it is; --update builds a new tag")
+        built = build(shell, settings, source, to_build(), chosen, in_registry) if to_build() else []
         return (", ".join(built) or "nothing changed") + ("" if registry else advice())
 
     def pushed(shell: Shell) -> str:
-        push_for(shell, wanted(), chosen)
-        return f"to {registry}{advice()}"
+        push_for(shell, to_build(), chosen)
+        return f"{'' if to_build() else 'nothing '}to {registry}{advice()}"
 
     made = [
         Step("engine", "Docker engine", lambda shell: docker.ensure_for_builds(shell, settings)),

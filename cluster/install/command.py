@@ -11,11 +11,11 @@ from pathlib import Path
 from rich.console import Console
 
 from cluster import manifests
-from cluster.install import changes, images, objects, preflight, readiness
+from cluster.install import changes, downgrade, images, objects, preflight, readiness
 from cluster.install.objects import Object
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import contexts, status
-from cluster.operations.installation import Installation
+from cluster.operations.installation import STATEFUL_SET, Installation
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from cluster.steps import Step, run_steps
@@ -26,7 +26,7 @@ from synth.settings import Images
 from synth.settings import Settings as Platform
 from synth.settings.default_file import MY_YAML
 from synth.settings.ports import POOLED_PORT, PORT
-from synth.settings.published_images import load_with_published_images
+from synth.settings.published_images import is_published, load_with_published_images
 from synth.settings.sources import UsageError
 from synth.toolchain import ToolchainError
 
@@ -123,7 +123,16 @@ class Deployment:
     def _preview(self, shell: Shell) -> str:
         with self._kubectl(shell, f"the dry run failed, and {NOTHING_APPLIED}") as kubectl:
             found = changes.preview(kubectl, self.wanted)
-        for line in found.lines():
+            older = downgrade.check(
+                shell,
+                self.installation.kubectl(shell, log_output=False),
+                self.installation.selector(STATEFUL_SET),
+                self.platform.image("postgres"),
+                restarts=bool(found.restarted),
+                may_use_docker=not self.args.no_build and not is_published(self.platform),
+            )
+        lines = [older, *found.lines()] if older.startswith("warning") else [*found.lines(), older]
+        for line in filter(None, lines):
             shell.announce(line)
         return str(found)
 

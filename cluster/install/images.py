@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from cluster import docker
 from cluster.images import architecture, builder, packages, publish, registry
+from cluster.images.pushed_tags import PushedTags
 from cluster.offline import sources
 from cluster.settings import Settings, exclusive_lock
 from cluster.shell import Shell, StepFailed
@@ -76,5 +77,5 @@ def _publish(shell: Shell, settings: Settings, names: Sequence[str], chosen: arc
         )
     docker.ensure_for_builds(shell, settings)
     architecture.ensure_base(shell, settings, source, chosen)
-    publish.build(shell, settings, source, wanted, chosen, rebuild=True)
+    publish.build(shell, settings, source, wanted, chosen, PushedTags())
     publish.push_for(shell, wanted, chosen)

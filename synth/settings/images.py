@@ -19,8 +19,8 @@ __all__ = ["RELEASE", "Images", "Tags", "is_for_other_major"]
 RELEASE = "0.16.0"
 """The image tag used in dist/. It must equal the version in pyproject.toml; a test checks that."""
 TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}(@sha256:[0-9a-f]{64})?")
-GENERATED = re.compile(r"\d+\.\d+\.\d+(?P<major>-pg\d+)?(-\d{12}|-packages-[0-9a-f]{12})?(@.*)?")
-"""Matches the tags that `kube-flask images` chooses: a release, the major version, and a timestamp or content hash."""
+GENERATED = re.compile(r"\d+\.\d+\.\d+(?P<major>-pg\d+)?(-packages-[0-9a-f]{12})?(-\d{12})?(@.*)?")
+"""Matches the tags that `kube-flask images` chooses: a release, the major version, a content hash and a timestamp."""
 REGISTRY = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*")
 Tag = Annotated[
     str, Text(TAG, "an image tag: letters, digits, '.', '_' and '-', optionally followed by @sha256:...")

@@ -2,7 +2,7 @@
 
 import os
 import platform
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
@@ -48,6 +48,9 @@ class ArmLaptop:
     def try_output(self, words, **_):
         if words[1] == "buildx":
             return "v0" if self.buildx else None
+        if words[1] in ("info", "manifest"):
+            self.shell.note("no such manifest")
+            return None
         return self.built.get(words[-1], "arm64")
 
     def run(self, words, **_):
@@ -64,7 +67,8 @@ class ArmLaptop:
 
     def images(self, registry, source="pull", setting=""):
         """Run the steps after that of the engine, and return their titles."""
-        _, *steps = publish.steps(SETTINGS, Source(source, ""), registry, "release", setting)
+        settings = replace(SETTINGS, cache=self.shell.log.parent)
+        _, *steps = publish.steps(settings, Source(source, ""), registry, "release", setting)
         for step in steps:
             step.ensure(self.shell)
         return " ".join(step.title for step in steps)

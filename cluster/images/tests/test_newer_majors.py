@@ -8,7 +8,7 @@ import pytest
 
 from cluster import docker
 from cluster.__main__ import _with_image_settings, parser
-from cluster.images import builder, newer_majors, publish
+from cluster.images import builder, newer_majors, package_cache, publish
 from cluster.offline import conda, wheels
 from cluster.offline.sources import Source
 from cluster.settings import Settings
@@ -102,7 +102,7 @@ def test_without_pgdg_the_version_is_downloaded_once_from_conda_forge(builds, tm
     downloads = []
 
     def download(shell, folder, major, extensions, architecture):
-        folder.mkdir()
+        folder.mkdir(exist_ok=True)
         downloads.append((major, extensions))
 
     monkeypatch.setattr(conda, "download_postgres", download)
@@ -111,6 +111,11 @@ def test_without_pgdg_the_version_is_downloaded_once_from_conda_forge(builds, tm
         builder.build(Versions(tmp_path / "log"), settings, OFFLINE, IMAGE)
     assert downloads == [(18, ["pgvector"])]
     assert builds[-1][0] == "conda-forge.Dockerfile"
+    # An update that was built with other extensions must not leave this download behind.
+    package_cache.renew(settings)
+    for _ in range(2):
+        builder.build(Versions(tmp_path / "log"), settings, OFFLINE, IMAGE)
+    assert len(downloads) == 2
 
 
 def test_what_needs_pgdg_is_refused_before_any_build(builds, tmp_path, monkeypatch):

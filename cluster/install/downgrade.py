@@ -1,0 +1,62 @@
+"""Warns if `deploy` would replace the running PostgreSQL with an older minor version."""
+
+from collections.abc import Collection, Sequence
+
+from cluster.images import contents, package_cache
+from cluster.kubectl import Kubectl
+from cluster.shell import Shell
+from cluster.versions import version_tuple
+from synth.settings.images import GENERATED
+
+__all__ = ["check", "compare"]
+
+CONTAINER = "postgres"
+REMEDY = "run `kube-flask images --update`, and set the tags that it prints"
+
+
+def check(
+    shell: Shell, kubectl: Kubectl, selector: str, image: str, *, restarts: bool, may_use_docker: bool
+) -> str:
+    """Return a line for the preview about the image for the selected pods, or "". Raises KubectlError."""
+    pods = kubectl.get("pods", selector, "--field-selector=status.phase=Running")["items"]
+    servers = {
+        pod["metadata"]["name"]: one["image"]
+        for pod in pods
+        for one in pod["spec"]["containers"]
+        if one["name"] == CONTAINER
+    }
+    replaced = set(servers.values()) - {image}
+    if not pods or not (replaced or restarts):
+        return ""
+    new = contents.in_registry(shell, image) if may_use_docker else None
+    outputs = (
+        kubectl.try_run("exec", pod, f"--container={CONTAINER}", "--", "sh", "-c", contents.SCRIPT)
+        for pod in (servers if new else ())
+    )
+    return compare(image, new, replaced, list(filter(None, map(contents.parse, outputs))))
+
+
+def compare(
+    image: str, new: contents.Contents | None, replaced: Collection[str], running: Sequence[contents.Contents]
+) -> str:
+    """Return a warning if `image` is older than what runs, and a note if that is unknown.
+
+    If the contents cannot be read, the names of the `replaced` images may still show which build is older.
+    """
+    if new and running:
+        if versions := next(filter(None, (contents.older_postgresql(new, one) for one in running)), None):
+            older, current = versions
+            return f"warning: {image} has PostgreSQL {older}, which is older than the running {current}: {REMEDY}"
+        return ""
+    for old in sorted(replaced):
+        if () < _build_order(image) < _build_order(old):
+            return f"warning: {image} precedes the running {old}, so its PostgreSQL may be older: {REMEDY}"
+    return f"note: the PostgreSQL in {image} was not compared with the running one" if replaced else ""
+
+
+def _build_order(reference: str) -> tuple[int, ...]:
+    """Return the release and the timestamp in a generated tag, or nothing for a user's own tag."""
+    tag = reference.rpartition("/")[2].partition(":")[2]
+    return (
+        (*version_tuple(tag), int(package_cache.timestamp_of(tag) or 0)) if GENERATED.fullmatch(tag) else ()
+    )
