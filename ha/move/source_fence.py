@@ -30,8 +30,11 @@ __all__ = [
 ]
 
 WAIT_S = 5.0
-GRACE_S = 1.0
-"""How long the switch waits for logins, and then for open transactions, before it cuts them off."""
+LOGIN_S, GRACE_S = 4.0, 1.0
+"""How long the switch waits for logins, and then for open transactions, before it cuts them off.
+
+A client on a busy node can need seconds to answer the server's request for its password.
+"""
 STARTING = """
 SELECT pid FROM pg_locks WHERE locktype = 'virtualxid' AND pid IS NOT NULL
 EXCEPT SELECT pid FROM pg_stat_activity WHERE usesysid IS NOT NULL OR backend_type <> 'client backend'
@@ -108,7 +111,7 @@ def login_roles(admin: Session, roles: Collection[str]) -> list[str]:
 def await_logins(scope: Scope, admin: Session) -> None:
     """Give the logins that began before the hold a moment to finish, because `close` would make them fail."""
     starting = set(admin.column(STARTING))
-    scope.wait(lambda: not starting or not starting.intersection(admin.column(STARTING)), GRACE_S)
+    scope.wait(lambda: not starting or not starting.intersection(admin.column(STARTING)), LOGIN_S)
 
 
 def close(admin: Session, roles: Collection[str], databases: Collection[str]) -> None:

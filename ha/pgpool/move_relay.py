@@ -163,23 +163,23 @@ async def _read(reader: asyncio.StreamReader, count: int) -> bytes:
     return await asyncio.wait_for(reader.readexactly(count), STARTUP_S)
 
 
-async def _pass_startup(client: Stream, server: Stream, header: bytes, to: Destination) -> None:
-    """Pass on the client's messages up to its startup message, or until they are encrypted. Raises Refused."""
+async def _read_startup(client: Stream, server: Stream, header: bytes) -> bytes | None:
+    """Pass on the client's messages before its startup message, and return that. Raises Refused.
+
+    Return None if no such message can be read, because the session is encrypted or only cancels a statement.
+    """
     while int.from_bytes(header[4:]) in ENCRYPTION_REQUESTS:
         server[1].write(header)
         client[1].write(answer := await _read(server[0], 1))
         if answer != b"N":
-            return
+            return None
         header = await _read(client[0], HEADER)
     if header[0] == TLS_HANDSHAKE or int.from_bytes(header[4:]) == CANCEL_REQUEST:
         server[1].write(header)
-        return
+        return None
     if not HEADER < (length := int.from_bytes(header[:4])) <= MAX_STARTUP_BYTES:
         raise Refused("invalid length of startup packet")
-    startup = header + await _read(client[0], length - HEADER)
-    if to.requires_tls:
-        raise Refused("move.from has sslmode=require, so connect with TLS until the switch")
-    server[1].write(renamed(startup, to.databases))
+    return header + await _read(client[0], length - HEADER)
 
 
 class Relay:
@@ -201,7 +201,32 @@ class Relay:
         """Relay one session. Raises Refused and CLOSED."""
         is_forwarded = header == FORWARDED
 
-        async def connect() -> tuple[Stream, Destination] | None:
+        async def accept_forwarded() -> bytes:
+            client[1].write(FORWARDED)
+            return await _read(client[0], HEADER)
+
+        # Without an answer, the forwarder would give up its sessions and become unready.
+        if is_accepted := is_forwarded and self._to.is_paused:
+            header = await accept_forwarded()
+        server, to = await self._connect(client, cleanup, is_forwarded=is_forwarded)
+        if is_forwarded and not is_accepted:
+            header = await accept_forwarded()
+        if startup := await _read_startup(client, server, header):
+            if to is not self._to:
+                # The server does not list a slow client before this message, so no switch or restart has waited for it.
+                server[1].close()
+                server, to = await self._connect(client, cleanup, is_forwarded=is_forwarded)
+            if to.requires_tls:
+                raise Refused("move.from has sslmode=require, so connect with TLS until the switch")
+            server[1].write(renamed(startup, to.databases))
+        await pipe(client, server)
+
+    async def _connect(
+        self, client: Stream, cleanup: ExitStack, *, is_forwarded: bool
+    ) -> tuple[Stream, Destination]:
+        """Wait for a destination, and connect to it. Raises Refused."""
+
+        async def attempt() -> tuple[Stream, Destination] | None:
             to = self._to
             if to.is_paused and _has_left(client[1]):
                 # After a long pause, the abandoned logins would take all of the server's connection slots.
@@ -214,20 +239,10 @@ class Relay:
                 return None
             return server, to
 
-        async def accept_forwarded() -> bytes:
-            client[1].write(FORWARDED)
-            return await _read(client[0], HEADER)
-
-        # Without an answer, the forwarder would give up its sessions and become unready.
-        if is_accepted := is_forwarded and self._to.is_paused:
-            header = await accept_forwarded()
-        server, to = await retried(connect, lambda: self._to.is_paused)
+        server, to = await retried(attempt, lambda: self._to.is_paused)
         self._sessions[server[1]] = (to.address, to.port), is_forwarded
         cleanup.callback(self._sessions.pop, server[1])
-        if is_forwarded and not is_accepted:
-            header = await accept_forwarded()
-        await _pass_startup(client, server, header, to)
-        await pipe(client, server)
+        return server, to
 
 
 async def _main(port: int) -> None:
