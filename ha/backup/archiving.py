@@ -142,7 +142,7 @@ class Archiving:
         """For each standby, whether its agent would fill the holes that interrupted parallel uploads leave."""
         self._named = 0
         """The last timeline whose history file is in the archive."""
-        self._is_lost = False
+        self.is_lost = False
         """Whether the segment after the last archived one is gone."""
         self._backed_up = 0
         """The segment in which the latest backup begins."""
@@ -194,7 +194,7 @@ class Archiving:
 
     @property
     def _unbroken_position(self) -> ArchivePosition | None:
-        return self.position if self.is_open and not self._is_lost else None
+        return self.position if self.is_open and not self.is_lost else None
 
     @property
     def reported(self) -> Segment | None:
@@ -207,12 +207,12 @@ class Archiving:
     @property
     def backlog(self) -> int:
         """The number of segments that are waiting to be archived."""
-        return self._waiting(self._seen) if self.term and not self._is_lost else 0
+        return self._waiting(self._seen) if self.term and not self.is_lost else 0
 
     @property
     def broken(self) -> bool:
         """Whether WAL written since the last backup was lost before archiving, so that a new backup is needed."""
-        return self._is_lost and (self.archived is None or self._backed_up <= self.archived.number + 1)
+        return self.is_lost and (self.archived is None or self._backed_up <= self.archived.number + 1)
 
     def backing_up(self) -> None:
         """Note that a backup begins, which needs all WAL from now on."""
@@ -221,7 +221,7 @@ class Archiving:
     def backed_up(self, begun: int) -> bool:
         """Note a complete backup that begins in segment `begun`, and return whether all WAL since then was kept."""
         self._backed_up = begun
-        return not self._is_lost or self._backing_up > 0
+        return not self.is_lost or self._backing_up > 0
 
     def has(self, backup: Backup) -> bool:
         """Return whether archiving has passed a backup's end."""
@@ -261,7 +261,7 @@ class Archiving:
         if epoch is None:
             if self.term:
                 self._ended_at = self._unbroken_position
-            self.term, self.lineage, self.is_open, self._is_lost = None, "", False, False
+            self.term, self.lineage, self.is_open, self.is_lost = None, "", False, False
             self._conflict = ""
             self._follow_primary()
             return
@@ -305,7 +305,7 @@ class Archiving:
             if answer and answer.leads is None:
                 self._fills_holes[name] = bool(answer.archived)
         is_safe = all(self._fills_holes.get(peer.name) for peer in self._voter.peers)
-        return WINDOW if is_safe and self._is_flowing and not self._is_lost else 1
+        return WINDOW if is_safe and self._is_flowing and not self.is_lost else 1
 
     def _poll(self) -> Poll:
         epoch, lsn, file, flushed = self._talk.ask(POLL_QUERY, within_s=POLL_S, **self._server.address)
@@ -334,7 +334,7 @@ class Archiving:
         if self._settings.failpoints.on("archive-refill-off"):
             last = Segment(begun.number - 1, last.timeline)
         self.archived = self._before_holes(term, stanza, last) if last == stanza.last else last
-        self._is_lost = self._is_flowing = False
+        self.is_lost = self._is_flowing = False
         self._named = last.timeline
         self._backed_up = stanza.newest.first if stanza.newest else 0
 
@@ -365,9 +365,9 @@ class Archiving:
                 if not exists:
                     log.error("%s was never archived and is gone: a new backup is needed", segment.name)
                     self.archived = segment_at(segment.number - 1, term.before, term.timeline)
-                    self._is_lost, self._backing_up = True, 0
+                    self.is_lost, self._backing_up = True, 0
                     return
-                self.archived, self._is_lost, self._is_flowing = segment, False, True
+                self.archived, self.is_lost, self._is_flowing = segment, False, True
                 # A heartbeat that fails here is written again once the backlog is archived.
                 with suppress(psycopg2.Error):
                     self._beat()
@@ -377,7 +377,7 @@ class Archiving:
         if self.archived is None or self.broken:
             return
         # After a gap in the archive, continue with the segment in which the latest backup begins.
-        number = max(self.archived.number + 1, self._backed_up if self._is_lost else 0)
+        number = max(self.archived.number + 1, self._backed_up if self.is_lost else 0)
         while self.is_current(term) and may_archive((number + 1) * SEGMENT_BYTES, up_to):
             yield segment_at(number, term.before, term.timeline)
             number += 1
@@ -409,7 +409,7 @@ class Archiving:
     def _waiting(self, since: int) -> int:
         """Return how many segments are unarchived. since: the first one, while the archive's end is unknown."""
         present = self._present
-        if self._is_lost:
+        if self.is_lost:
             # After a gap, the older segments are useless. Keep only those written since a running backup began.
             return present - self._backing_up if self._backing_up else 0
         return max(present - (self.archived.number + 1 if self.archived else since or present), 0)
@@ -452,9 +452,9 @@ class Archiving:
             # Most of the WAL from before the start is usually archived, so first do without that part.
             self._oldest = 0
             return
-        if self.term and not self._is_lost:
+        if self.term and not self.is_lost:
             log.error("dropping WAL that is not archived: the volume is nearly full")
-        self._is_lost, self._backing_up = self.term is not None, 0
+        self.is_lost, self._backing_up = self.term is not None, 0
         if self._kept > KEPT:
             self._set_wal_keep_size(KEPT)
             # A checkpoint removes the old WAL.

@@ -265,7 +265,8 @@ class Backups:
         The WAL of the newest backups is always listed, and so is that of the backups `also`.
         """
         archiving = self.archiving
-        tool, up_to = archiving.tool, archiving.archived.number if archiving.archived else 0
+        tool, is_lost = archiving.tool, archiving.is_lost
+        up_to = archiving.archived.number if archiving.archived else 0
         stanzas = cache(tool.stanzas)
         stanza = found or sound(stanza_of(archiving.lineage, stanzas()), term.before, term.timeline)
         if stanza.why:
@@ -278,7 +279,7 @@ class Backups:
             self._index = ArchiveIndex(term)
         needed = [range(one.first, one.last + 1) for one in (stanza.newest, stanza.newest_full, *also) if one]
         runs = self._index.check(names, up_to, needed, partial(tool.segments_in, stanza))
-        listing = assess(stanza, runs, up_to)
+        listing = assess(stanza, runs, up_to, is_lost=is_lost)
         self._expiry.note(listing)
         self._compare_lineages(stanzas)
         self._listing, self._read_at = listing, time.monotonic()

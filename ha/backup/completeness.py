@@ -40,10 +40,11 @@ class Completeness:
         return Stanza("", self.stored).newest_full in self.usable
 
 
-def assess(stanza: Stanza, runs: Sequence[range], up_to: int) -> Completeness:
+def assess(stanza: Stanza, runs: Sequence[range], up_to: int, *, is_lost: bool = False) -> Completeness:
     """Judge a stanza's backups by the archived runs of segments, oldest first.
 
     up_to: the last segment that had been archived in order when the listing began.
+    is_lost: the segment after it is gone, so archiving will leave a gap.
     """
 
     def has_wal(backup: Backup, last: int) -> bool:
@@ -57,21 +58,22 @@ def assess(stanza: Stanza, runs: Sequence[range], up_to: int) -> Completeness:
     return Completeness(
         replace(stanza, backups=tuple(one for one in usable.backups if one.last <= up_to)),
         tuple(one for one in usable.backups if one.last > up_to),
-        unbroken_since(usable, runs),
+        unbroken_since(usable, runs, is_pending=not is_lost and any(up_to in run for run in runs)),
         has_gap=usable.newest is not None and not has_wal(usable.newest, up_to),
         stored=stanza.backups,
         lost=lost,
     )
 
 
-def unbroken_since(stanza: Stanza, runs: Sequence[range]) -> int | None:
+def unbroken_since(stanza: Stanza, runs: Sequence[range], *, is_pending: bool = False) -> int | None:
     """Return the end time of the oldest backup after which the archive has no gap, or None without a backup.
 
     The newest backup always qualifies, even if its WAL is not archived yet.
+    is_pending: the WAL after the last run is a backlog, not a gap.
     """
     if stanza.newest is None:
         return None
-    goes_on = bool(runs) and stanza.newest.first <= runs[-1].stop
+    goes_on = bool(runs) and (is_pending or stanza.newest.first <= runs[-1].stop)
     first = min(runs[-1].start, stanza.newest.first) if goes_on else stanza.newest.first
     return min(backup.ended for backup in stanza.backups if backup.first >= first)
 

@@ -81,6 +81,19 @@ def test_the_start_of_gapless_recovery(runs, since):
     assert unbroken_since(Stanza("", (backup("1F", 3), backup("2F", 7))), runs) == since
 
 
+@pytest.mark.parametrize(
+    ("up_to", "is_lost", "since"),
+    [
+        pytest.param(4, False, 3000, id="a backlog"),
+        pytest.param(4, True, 7000, id="the next segment is gone"),
+        pytest.param(5, False, 7000, id="an archived segment is missing"),
+    ],
+)
+def test_a_backlog_before_the_newest_backup_is_no_gap(up_to, is_lost, since):
+    stanza = Stanza("", (backup("1F", 3), backup("2F", 7)))
+    assert assess(stanza, [range(3, 5)], up_to, is_lost=is_lost).first == since
+
+
 def test_an_incremental_backup_counts_only_with_its_full_one():
     made = backup("1F", 1), backup("1F_2I", 4), backup("3F", 6), backup("3F_4I", 8)
     found = assess(Stanza("", made), [range(3, 10)], 9)

@@ -116,7 +116,7 @@ class Primary:
 
     def lose_wal(self) -> None:
         """Simulate that WAL was lost before it was archived."""
-        self.backups.archiving._is_lost = True
+        self.backups.archiving.is_lost = True
 
 
 @pytest.fixture
@@ -514,3 +514,13 @@ def test_the_status_has_the_real_recovery_window(primary, lineage_d, days, missi
     window = primary.backups.status["window"]
     covered_d = window["from"] and round((time.time() - window["from"]) / 86400, 1)
     assert (covered_d, window["short"]) == (window_d, short)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_backup_ahead_of_the_archive_shortens_the_window_only_after_lost_wal(primary, is_lost):
+    primary.there, primary.first = aged(15, 2), 20
+    if is_lost:
+        primary.lose_wal()
+    primary.backups.tick()
+    status = primary.backups.status
+    assert (status["running"], status["broken"], status["window"]["short"]) == ("incr", False, is_lost)

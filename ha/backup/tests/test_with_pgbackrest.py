@@ -262,6 +262,19 @@ def test_the_warnings_follow_the_repository(small_volume, repository, world, mon
         return re.findall(r"runbook (\w+)", text.getvalue()), share < 0.25, found["recovery_window_short"]
 
     assert reported() == ([], False, "0.0")
+    # On a busy database, the archive lags behind the newest backup, and parallel uploads arrive out of order.
+    back_up.postgres.query("CREATE TABLE busy AS SELECT generate_series(1, 10000)")
+    run(tool.backup(LINEAGE, "incr", owner=OWNER), timeout_s=120)
+    [(latest,)] = back_up.postgres.query(
+        "INSERT INTO busy VALUES (0) RETURNING pg_walfile_name(pg_switch_wal())"
+    )
+    tool.push(LINEAGE, back_up.postgres.folder / "data" / "pg_wal" / latest)
+    assert reported() == ([], False, "0.0")
+    assert backups.status["running"] == "incr"
+    back_up.archive()
+    archiving.archived = tool.stanza(LINEAGE).last
+    assert reported() == ([], False, "0.0")
+    assert backups.status["running"] == ""
     (small_volume / "other").write_bytes(bytes(disk_space_of(small_volume).free - (8 << 20)))
     assert reported() == (["BackupVolumeAlmostFull"], True, "0.0")
     (small_volume / "other").unlink()
