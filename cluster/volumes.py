@@ -1,4 +1,4 @@
-"""Pure logic for resizing the PostgreSQL volumes: quantities, claims, and the steps that replace the StatefulSet."""
+"""Pure logic for changing the PostgreSQL volumes: quantities, claims, and the steps that replace a StatefulSet."""
 
 import json
 import re
@@ -11,6 +11,7 @@ __all__ = [
     "MANAGER",
     "Claim",
     "ReplaceStep",
+    "Template",
     "claim_of",
     "next_step",
     "number",
@@ -18,7 +19,8 @@ __all__ = [
     "resize_error",
     "size_error",
     "size_of",
-    "with_size",
+    "template_of",
+    "with_template",
 ]
 
 Object = dict[str, Any]
@@ -32,6 +34,8 @@ SETTING = re.compile(r"(?=[0.]*[1-9])[0-9]+(\.[0-9]+)?([kMGTP]|[KMGTP]i)")
 """The format of the setting `storage.size`, except that a unit is required: a size in bytes is surely a typo."""
 MANAGER = "kube-flask-grow"
 """The field manager that `grow` uses in `managedFields`."""
+CONFIGURED_SIZE = "kube-flask/configured-size"
+"""A StatefulSet's annotation with `storage.size`, while `grow --class` has given its claim template a larger size."""
 SERVER_FIELDS = ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields", "selfLink")
 """Metadata fields that the API server sets."""
 
@@ -86,6 +90,35 @@ def size_of(stateful_set: Mapping[str, Any]) -> str:
     return str(template["spec"]["resources"]["requests"]["storage"])
 
 
+@dataclass(frozen=True)
+class Template:
+    """What `grow` changes in a StatefulSet's volume claim template."""
+
+    size: str
+    storage_class: str = ""
+    """If empty, the class is left as it is."""
+    configured_size: str = ""
+    """The size to which the template must return later; empty if it keeps `size`."""
+
+    def matches(self, stateful_set: Mapping[str, Any]) -> bool:
+        """Return whether the StatefulSet has this template."""
+        found = template_of(stateful_set)
+        return (
+            number(found.size) == number(self.size)
+            and self.storage_class in ("", found.storage_class)
+            and self.configured_size == found.configured_size
+        )
+
+
+def template_of(stateful_set: Mapping[str, Any]) -> Template:
+    """Return a StatefulSet's volume claim template."""
+    return Template(
+        size_of(stateful_set),
+        stateful_set["spec"]["volumeClaimTemplates"][0]["spec"].get("storageClassName") or "",
+        stateful_set["metadata"].get("annotations", {}).get(CONFIGURED_SIZE, ""),
+    )
+
+
 def size_error(size: str) -> str | None:
     """Return an error message if `size` is not a valid value for `storage.size`, else None."""
     return None if SETTING.fullmatch(size) else f"{size!r} is not a valid size; use a value such as 20Gi"
@@ -109,20 +142,26 @@ def resize_error(wanted: str, template: str, claims: Sequence[Claim], fixed: Seq
     return None
 
 
-def with_size(stateful_set: Mapping[str, Any], size: str) -> Object:
-    """Return a copy of the StatefulSet with a new volume size, ready for `kubectl create`."""
+def with_template(stateful_set: Mapping[str, Any], template: Template) -> Object:
+    """Return a copy of the StatefulSet with a new claim template, ready for `kubectl create`."""
     copy: Object = json.loads(json.dumps(stateful_set))
     copy.pop("status", None)
     for name in SERVER_FIELDS:
         copy["metadata"].pop(name, None)
-    copy["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] = size
+    spec = copy["spec"]["volumeClaimTemplates"][0]["spec"]
+    spec["resources"]["requests"]["storage"] = template.size
+    if template.storage_class:
+        spec["storageClassName"] = template.storage_class
+    copy["metadata"].get("annotations", {}).pop(CONFIGURED_SIZE, None)
+    if template.configured_size:
+        copy["metadata"].setdefault("annotations", {})[CONFIGURED_SIZE] = template.configured_size
     return copy
 
 
 def next_step(
-    live: Mapping[str, Any] | None, saved: Mapping[str, Any] | None, size: str
+    live: Mapping[str, Any] | None, saved: Mapping[str, Any] | None, template: Template
 ) -> ReplaceStep | None:
-    """Return the next step in replacing the StatefulSet with one of this volume size, or None when finished.
+    """Return the next step in replacing the StatefulSet with one of this claim template, or None when finished.
 
     `live` is the current StatefulSet, and `saved` is the copy that `kube-flask grow` keeps in a ConfigMap meanwhile.
     The result depends only on these, so the replacement resumes after an interruption or a concurrent apply.
@@ -133,18 +172,18 @@ def next_step(
     """
     if live is None:
         if saved is None:
-            raise LookupError("there is no StatefulSet postgres")
+            raise LookupError("the StatefulSet has been deleted")
         return "create"
     meta = live["metadata"]
     saved_meta = saved["metadata"] if saved else {}
     same = saved_meta.get("uid") == meta["uid"]
     if "deletionTimestamp" in meta:
         if not same:
-            raise LookupError("another client is deleting the StatefulSet postgres")
+            raise LookupError(f"another client is deleting the StatefulSet {meta['name']}")
         return "delete"
     if saved and not same and any(one.get("manager") == MANAGER for one in meta.get("managedFields") or ()):
         return "restore-managers"
-    if number(size_of(live)) != number(size):
+    if not template.matches(live):
         return "delete" if same and saved_meta["generation"] == meta["generation"] else "save"
     return "clean-up" if saved else None
 

@@ -15,22 +15,19 @@ from rich.console import Console
 
 from cluster import volumes
 from cluster.kubectl import Kubectl
-from cluster.operations.installation import SAVED_STATEFUL_SET, STATEFUL_SET, Installation, find
+from cluster.operations.installation import CONFIG_MAP, STATEFUL_SET, Installation, find
+from cluster.operations.stateful_sets import StatefulSet, allow_template
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed, as_step_failure
 from cluster.steps import Step, run_steps
-from cluster.volumes import Claim
+from cluster.volumes import Claim, Template
 from cluster.waiting import WaitTimeout, wait_for
 
-__all__ = ["grow", "run"]
+__all__ = ["ceiling_advice", "grow", "run"]
 
-KEY = "statefulset.json"
-GUARDED_SIZE = "kube-flask/storage-size"
 POLL_S = 2.0
 STALL_TIMEOUT_S = 600.0
 """Give up after this long without a volume growing or the storage driver reporting anything new."""
-MAX_REPLACE_STEPS = 20
-"""Replacing the StatefulSet takes five steps, but a concurrent apply can make it start over."""
 
 
 def run(
@@ -68,7 +65,7 @@ def grow(installation: Installation, size: str, console: Console, logs: Path) ->
         claims, finished = _preflight(installation, kubectl, size)
         follow_up = _follow_up(installation, kubectl, size)
         if finished:
-            _allow_size(installation, kubectl, size)
+            allow_template(installation, kubectl, Template(size))
     if finished:
         console.print(f"every volume already has {size}, nothing was changed; {follow_up}", markup=False)
         return 0
@@ -96,7 +93,8 @@ def grow(installation: Installation, size: str, console: Console, logs: Path) ->
 
 def _preflight(installation: Installation, kubectl: Kubectl, size: str) -> tuple[list[Claim], bool]:
     """Check that the resize is possible. Return the claims, and whether there is nothing left to do."""
-    live, saved = _live(installation, kubectl), _saved(installation, kubectl)
+    voting = StatefulSet(installation, kubectl)
+    live, saved = voting.live(), voting.saved()
     stateful_set = live or saved
     if stateful_set is None:
         raise StepFailed(f"kube-flask is not installed in {installation}")
@@ -105,7 +103,7 @@ def _preflight(installation: Installation, kubectl: Kubectl, size: str) -> tuple
     if message := volumes.resize_error(size, volumes.size_of(stateful_set), claims, fixed):
         raise StepFailed(message)
     try:
-        replaced = volumes.next_step(live, saved, size) is None
+        replaced = volumes.next_step(live, saved, Template(size)) is None
     except LookupError as error:
         raise StepFailed(f"{error} in {installation}") from error
     return claims, replaced and all(claim.has(size) for claim in claims)
@@ -116,7 +114,7 @@ def _follow_up(installation: Installation, kubectl: Kubectl, size: str) -> str:
     text = (
         f"add the size to your settings, because the next apply must match it:\n\n    storage: {{size: {size}}}"
         f"\n\nor pass --set storage.size={size}"
-    )
+    ) + ceiling_advice(installation, kubectl, size)
     name = installation.named(f"{STATEFUL_SET}-reader")
     readers = _get(kubectl, "statefulset", name)
     if readers and volumes.number(volumes.size_of(readers)) != volumes.number(size):
@@ -127,26 +125,17 @@ def _follow_up(installation: Installation, kubectl: Kubectl, size: str) -> str:
     return text
 
 
-def _allow_size(installation: Installation, kubectl: Kubectl, size: str) -> None:
-    """Remove the annotation by which an admission policy denies this size. An apply of the old size sets it again."""
-    name = installation.named("ha")
-    metadata = (_get(kubectl, "configmap", name) or {}).get("metadata", {})
-    if volumes.number(metadata.get("annotations", {}).get(GUARDED_SIZE, size)) != volumes.number(size):
-        kubectl.run("annotate", "configmap", name, f"{GUARDED_SIZE}-")
+def ceiling_advice(installation: Installation, kubectl: Kubectl, size: str) -> str:
+    """Return a paragraph if `storage.max_size` is below this size, which synth refuses, and otherwise ""."""
+    files = (_get(kubectl, "configmap", installation.named(CONFIG_MAP)) or {}).get("data", {})
+    ceiling = (json.loads(files.get("growth.json", "{}")).get("data") or {}).get("max_bytes")
+    is_below = ceiling and ceiling < volumes.number(size)
+    return f"\n\nAlso raise storage.max_size to at least {size}." if is_below else ""
 
 
 def _get(kubectl: Kubectl, *what: str) -> Any:
     """Return the objects, or None if none of them exists."""
     return kubectl.get(*what, "--ignore-not-found")
-
-
-def _live(installation: Installation, kubectl: Kubectl) -> Any:
-    return _get(kubectl, "statefulset", installation.named(STATEFUL_SET), "--show-managed-fields")
-
-
-def _saved(installation: Installation, kubectl: Kubectl) -> Any:
-    config_map = _get(kubectl, "configmap", installation.named(SAVED_STATEFUL_SET))
-    return json.loads(config_map["data"][KEY]) if config_map else None
 
 
 def _claims(kubectl: Kubectl, stateful_set: Any) -> list[Claim]:
@@ -186,7 +175,7 @@ def _dry_run(kubectl: Kubectl, claims: list[Claim], size: str) -> None:
 
 
 def _expand_claims(shell: Shell, installation: Installation, kubectl: Kubectl, size: str) -> str:
-    claims = _claims(kubectl, _live(installation, kubectl) or _saved(installation, kubectl))
+    claims = _claims(kubectl, StatefulSet(installation, kubectl).live_or_saved())
     smaller = _smaller(claims, size)
     for claim in smaller:
         with as_step_failure(f"cannot resize {claim.name} to {size}"):
@@ -196,7 +185,7 @@ def _expand_claims(shell: Shell, installation: Installation, kubectl: Kubectl, s
 
 def _wait_for_resize(shell: Shell, installation: Installation, kubectl: Kubectl, size: str) -> str:
     """Wait until every volume has the size, showing each change of status. Raises StepFailed."""
-    stateful_set = _live(installation, kubectl) or _saved(installation, kubectl)
+    stateful_set = StatefulSet(installation, kubectl).live_or_saved()
 
     def pending() -> dict[str, str]:
         claims = _claims(kubectl, stateful_set)
@@ -231,48 +220,6 @@ def _resize_status(kubectl: Kubectl, claim: Claim) -> str:
 
 def _replace_stateful_set(shell: Shell, installation: Installation, kubectl: Kubectl, size: str) -> str:
     """Recreate the StatefulSet with the new size while its pods keep running. Raises StepFailed."""
-    done: list[volumes.ReplaceStep] = []
-    for _ in range(MAX_REPLACE_STEPS):
-        live, saved = _live(installation, kubectl), _saved(installation, kubectl)
-        try:
-            step = volumes.next_step(live, saved, size)
-        except LookupError as error:
-            raise StepFailed(str(error)) from error
-        if step is None:
-            return "recreated without restarting any pod" if "create" in done else "already up to date"
-        if step == "delete":
-            shell.say("deleting the StatefulSet briefly; its pods keep running")
-        done.append(step)
-        _run_replace_step(installation, kubectl, step, live, saved, size)
-    raise StepFailed(
-        "another client keeps changing the StatefulSet", "run the same command again when it has finished"
-    )
-
-
-def _run_replace_step(
-    installation: Installation, kubectl: Kubectl, step: volumes.ReplaceStep, live: Any, saved: Any, size: str
-) -> None:
-    name, copy = installation.named(STATEFUL_SET), installation.named(SAVED_STATEFUL_SET)
-    labels = {"app.kubernetes.io/name": STATEFUL_SET, **installation.labels}
-    manager = f"--field-manager={volumes.MANAGER}"
-    match step:
-        case "save":
-            config_map = {
-                "apiVersion": "v1",
-                "kind": "ConfigMap",
-                "metadata": {"name": copy, "labels": labels},
-                "data": {KEY: json.dumps(live)},
-            }
-            options = ("--server-side", "--force-conflicts", manager, "--filename=-")
-            kubectl.run("apply", *options, stdin=json.dumps(config_map))
-        case "delete":
-            kubectl.run("delete", "statefulset", name, "--cascade=orphan", "--ignore-not-found")
-        case "create":
-            kubectl.run("create", manager, "--filename=-", stdin=json.dumps(volumes.with_size(saved, size)))
-        case "restore-managers":
-            fields = volumes.original_managed_fields(saved)
-            patch = [{"op": "replace", "path": "/metadata/managedFields", "value": fields}]
-            kubectl.run("patch", "statefulset", name, "--type=json", f"--patch={json.dumps(patch)}")
-        case "clean-up":
-            _allow_size(installation, kubectl, size)
-            kubectl.run("delete", "configmap", copy, "--ignore-not-found")
+    was_recreated = StatefulSet(installation, kubectl).replace(shell, Template(size))
+    allow_template(installation, kubectl, Template(size))
+    return "recreated without restarting any pod" if was_recreated else "already up to date"

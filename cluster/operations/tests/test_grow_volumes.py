@@ -49,6 +49,7 @@ class Cluster:
         self.pods = {f"postgres-{n}": f"uid-{n}" for n in range(3)}
         self.saved: dict[str, Any] | None = None
         self.annotations = {"kube-flask/storage-size": size}
+        self.files: dict[str, str] = {}
         self.expands = expands
         self.driver = True
         self.changes: list[str] = []
@@ -75,7 +76,7 @@ class Cluster:
                 assert "--show-managed-fields" in words
                 return json.dumps(self.set) if self.set else ""
             case "configmap" if names == ["ha"]:
-                return json.dumps({"metadata": {"annotations": self.annotations}})
+                return json.dumps({"metadata": {"annotations": self.annotations}, "data": self.files})
             case "configmap":
                 return json.dumps(self.saved) if self.saved else ""
             case "storageclass":
@@ -283,6 +284,24 @@ def test_the_largest_claim_sets_the_minimum_size() -> None:
     ]
     assert volumes.resize_error("20Gi", "10Gi", claims, []) is None
     assert "data-postgres-0 already has 20Gi" in (volumes.resize_error("15Gi", "10Gi", claims, []) or "")
+
+
+@pytest.mark.parametrize(("ceiling_gib", "is_advised"), [(15, True), (20, False)])
+def test_a_size_above_max_size_is_pointed_out(
+    cluster: Cluster, run: Run, ceiling_gib: int, is_advised: bool
+) -> None:
+    cluster.files["growth.json"] = json.dumps({"data": {"max_bytes": ceiling_gib * 2**30}})
+    assert ("raise storage.max_size" in run("20Gi")[1]) is is_advised
+
+
+def test_a_template_that_was_enlarged_for_a_move_remembers_the_configured_size(cluster: Cluster) -> None:
+    assert cluster.set
+    moving, final = volumes.Template("15Gi", "fast", "10Gi"), volumes.Template("10Gi", "fast")
+    enlarged = volumes.with_template(cluster.set, moving)
+    assert volumes.template_of(enlarged) == moving
+    assert volumes.template_of(volumes.with_template(enlarged, final)) == final
+    assert not final.matches(cluster.set)
+    assert not final.matches(enlarged)
 
 
 def test_a_claim_lists_its_true_conditions_and_resize_statuses() -> None:
