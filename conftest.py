@@ -25,6 +25,7 @@ FEATURES_OF_FOLDERS = {
     "cluster/oncall": ("commands",),
     "cluster/operations": ("commands",),
     "cluster/sites": ("site",),
+    "cluster/storage_class": ("storage",),
     "docs": ("commands",),
     "ha": ("failover",),
     "ha/backup": ("backup", "restore"),

@@ -25,6 +25,7 @@ from cluster.settings import IMAGE_SOURCES, PRESETS, Settings, cache_dir, exclus
 from cluster.shell import Shell, StepFailed
 from cluster.sites import command as sites
 from cluster.steps import run_steps, selected
+from cluster.storage_class import command as storage_class
 from kube_flask.typed import typed
 from synth.settings import presets
 
@@ -47,7 +48,9 @@ def parser(program: str = "python -m cluster") -> argparse.ArgumentParser:
         commands.add_parser("status", help="show the cluster's health and which instance is primary")
     )
     _define_down(commands.add_parser("down", help="delete the cluster that `up` created"))
-    _define_grow(commands.add_parser("grow", help="enlarge the PostgreSQL volumes online, on any cluster"))
+    _define_grow(
+        commands.add_parser("grow", help="enlarge the volumes or change their StorageClass, on any cluster")
+    )
     _define_rotate(commands.add_parser("rotate", help="rotate passwords and tokens online, on any cluster"))
     _define_restore(
         commands.add_parser(
@@ -156,10 +159,17 @@ def _define_down(command: argparse.ArgumentParser) -> None:
 
 def _define_grow(command: argparse.ArgumentParser) -> None:
     command.description = (
-        "Enlarge the volumes of the PostgreSQL instances without restarting their pods. "
+        "Enlarge the volumes of the PostgreSQL instances without restarting their pods. With --class, clone the "
+        "instances onto new volumes instead, one at a time and with one switchover. "
         "If interrupted, run the same command again to resume."
     )
-    command.add_argument("size", metavar="SIZE", help="new size of each volume, such as 20Gi")
+    command.add_argument(
+        "size", metavar="SIZE", nargs="?", help="new size of each volume, such as 20Gi; optional with --class"
+    )
+    command.add_argument(
+        "--class", dest="storage_class", metavar="NAME", help="move the instances to this StorageClass"
+    )
+    command.set_defaults(usage_error=command.error)
     add_installation_options(command)
 
 
@@ -308,7 +318,7 @@ def _run(args: argparse.Namespace, console: Console) -> int:
     if args.command == "restore":
         return _restore(args, defaults, target, console)
     if args.command == "grow":
-        return grow_volumes.run(defaults, console, args.size, **target)
+        return _grow(args, defaults, target, console)
     if args.command == "status" and any(value is not None for value in target.values()):
         shell = Shell(defaults.logs / "status.log")
         return any_cluster.show(installation.find(shell, defaults, **target), shell, console)
@@ -319,6 +329,14 @@ def _run(args: argparse.Namespace, console: Console) -> int:
         if args.command == "down":
             return down.run(settings, console)
         return _images(args, settings, console) if args.command == "images" else _up(settings, console)
+
+
+def _grow(args: argparse.Namespace, settings: Settings, target: dict[str, Any], console: Console) -> int:
+    if args.storage_class is not None:
+        return storage_class.run(settings, console, args.storage_class, args.size, **target)
+    if args.size is None:
+        args.usage_error("the following arguments are required: SIZE or --class")
+    return grow_volumes.run(settings, console, args.size, **target)
 
 
 def _restore(args: argparse.Namespace, settings: Settings, target: dict[str, Any], console: Console) -> int:

@@ -50,7 +50,7 @@ def parser() -> argparse.ArgumentParser:
         "write a redacted archive with the status and logs, for a bug report",
     )
     add("down", CLUSTER, "delete the cluster that `up` created")
-    add("grow", CLUSTER, "enlarge the PostgreSQL volumes online, on any cluster")
+    add("grow", CLUSTER, "enlarge the volumes or change their StorageClass, on any cluster")
     add("rotate", CLUSTER, "rotate passwords and tokens online, on any cluster")
     add("restore", CLUSTER, "restore one table or database beside the live data, or test the backups")
     add("site", CLUSTER, "show the active and the standby site, switch between them, or take over")

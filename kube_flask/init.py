@@ -29,7 +29,7 @@ SETTINGS = """\
 databases:
   app: {{}}
 
-# Choose these before the first deploy. Later, only the size can change, with `kube-flask grow`.
+# Choose these before the first deploy. Later, the volumes can change only with `kube-flask grow`.
 namespace: kube-flask
 storage:
   size: 10Gi

@@ -38,9 +38,10 @@ def _class(old: Object, new: Object) -> Problem | None:
     if had == wants:
         return None
     back = f"set storage.class_name back to {had}" if had else "remove storage.class_name"
+    move = f"run kube-flask grow --class {wants} first, or " if wants else ""
     return Problem(
         "the StorageClass of an existing StatefulSet cannot change",
-        f"{back}; if it never got a volume, kube-flask status prints the command that replaces it",
+        f"{move}{back}; if it never got a volume, kube-flask status prints the command that replaces it",
     )
 
 

@@ -47,6 +47,8 @@ ORDINARY = {
     "kube-flask synth --set monitoring.alerts=true --out - | yq …": Expected(),
     # kind's StorageClass cannot expand volumes. e2e/test_grow.py simulates one that can.
     "kube-flask grow 20Gi --context NAME": Expected("allowVolumeExpansion", exits=(1,)),
+    # kind has only one StorageClass. e2e/test_storage_class.py adds another.
+    "kube-flask grow --class fast --context NAME": Expected("there is no StorageClass fast", exits=(1,)),
     "kubectl -n kube-flask patch pvc store-backup-0 …": Expected("must support resize", exits=(1,)),
 }
 """Commands that need no preparation. test_printed.py types each on a healthy installation; POD is the primary's."""

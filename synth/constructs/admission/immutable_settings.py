@@ -69,7 +69,7 @@ DOMAIN, SITE = "kube-flask/cluster-domain", "kube-flask/site"
 VERSION, FIRST_SITE = "kube-flask/postgres-version", "kube-flask/first-site"
 """Annotations on the labelled objects with `postgres.version` and `site.first`."""
 SIZE, CLASS = "kube-flask/storage-size", "kube-flask/storage-class"
-"""Annotations on the ConfigMap with `storage.size`, which `kube-flask grow` removes, and `storage.class_name`."""
+"""Annotations on the ConfigMap with `storage.size` and `storage.class_name`, which `kube-flask grow` removes."""
 DEFAULT_CLASS = "(default)"
 DATA_VERSION, DATA_SITE = DATA_ANNOTATIONS = ("kube-flask/data-version", "kube-flask/data-site")
 """Annotations with which each agent describes its data on its pod (ha/node/data_annotations.py)."""
@@ -226,7 +226,8 @@ def _deny_other_volumes(chart: Construct, settings: Settings) -> None:
         "!has(params.metadata.ownerReferences)",
         message=f"(variables.resized ? 'set storage.size back to ' + {old_size} + ', or first enlarge the volumes "
         f"with kube-flask grow' : 'volumes cannot change their StorageClass: ' + ({old_class} == '{DEFAULT_CLASS}' ? "
-        f"'remove storage.class_name' : 'set storage.class_name back to ' + {old_class})) + "
+        f"'remove storage.class_name' : 'set storage.class_name back to ' + {old_class}) + "
+        "', or first move the instances with kube-flask grow --class') + "
         f"'; if the StatefulSet already has the new value, run {annotate} {SIZE}- {CLASS}-'",
     )
 

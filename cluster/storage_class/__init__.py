@@ -1,0 +1,1 @@
+"""`kube-flask grow --class NAME`: moves the instances to another StorageClass."""

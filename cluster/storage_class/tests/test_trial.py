@@ -1,0 +1,68 @@
+"""The trial's pods are placed like the instances, and its volumes do not stay behind."""
+
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import yaml
+
+from cluster.operations.installation import Installation
+from cluster.shell import Shell, StepFailed
+from cluster.storage_class.trial import PROVISIONED, PROVISIONER, Trial, trial_stateful_set
+from cluster.volumes import Template
+
+MANIFESTS = Path(__file__).parents[3] / "dist" / "0002-postgres.k8s.yaml"
+
+
+def test_trial_pods_avoid_each_other_and_no_selector_of_the_instances_matches_them():
+    documents = yaml.load_all(MANIFESTS.read_text(), yaml.CSafeLoader)
+    original = next(one for one in documents if one["kind"] == "StatefulSet")
+    spec = trial_stateful_set(original, "volume-trial", Template("15Gi", "fast"), 3)["spec"]
+    pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
+    [term] = pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    for rule in (term, *pod["topologySpreadConstraints"]):
+        assert rule["labelSelector"]["matchLabels"] == labels != original["spec"]["selector"]["matchLabels"]
+    assert pod["securityContext"] == original["spec"]["template"]["spec"]["securityContext"]
+    claim = spec["volumeClaimTemplates"][0]["spec"]
+    assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("fast", "15Gi")
+
+
+def volume(policy="Retain", annotations=(), claim="data-volume-trial-0", namespace="db"):
+    spec = {"persistentVolumeReclaimPolicy": policy, "claimRef": {"name": claim, "namespace": namespace}}
+    return {"metadata": {"name": "pv", "annotations": dict.fromkeys(annotations)}, "spec": spec}
+
+
+def patches_of_removal(tmp_path, volumes, claims=()):
+    calls = []
+    kubectl = SimpleNamespace(
+        namespace="db",
+        run=lambda *words, **_: calls.append(words),
+        get=lambda *_: {"items": claims},
+        try_run=lambda *_: volumes and json.dumps({"items": volumes}),
+    )
+    Trial(Installation((), "db", "shop"), kubectl, Shell(tmp_path / "log")).remove()
+    return [json.loads(one[-1].removeprefix("--patch="))["spec"] for one in calls if one[0] == "patch"]
+
+
+@pytest.mark.parametrize(
+    ("found", "patches"),
+    [
+        (volume(annotations=[PROVISIONED]), [{"persistentVolumeReclaimPolicy": "Delete"}]),
+        (volume(), [{"claimRef": None}]),
+        (volume("Delete"), []),
+        (volume(claim="data-postgres-0"), []),
+        (volume(namespace="other"), []),
+    ],
+)
+def test_only_retained_trial_volumes_are_deleted_or_freed(tmp_path, found, patches):
+    assert patches_of_removal(tmp_path, [found]) == patches
+
+
+def test_static_volumes_that_cannot_be_freed_stop_the_move(tmp_path):
+    static = {"metadata": {}, "spec": {"volumeName": "pv"}}
+    with pytest.raises(StepFailed, match="lack the permission"):
+        patches_of_removal(tmp_path, None, [static])
+    assert not patches_of_removal(
+        tmp_path, None, [static | {"metadata": {"annotations": {PROVISIONER: "a"}}}]
+    )

@@ -1,0 +1,182 @@
+"""Finds out whether a StorageClass provides the volumes that a move needs, before any claim is deleted.
+
+With WaitForFirstConsumer, only a pod gets a claim bound. So a trial StatefulSet starts one small pod for each new
+volume, all at once and under the instances' scheduling rules. A pod is ready once it has written to its volume.
+"""
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+from cluster.kubectl import Kubectl
+from cluster.operations.installation import Installation
+from cluster.shell import Shell, StepFailed
+from cluster.signals import signals_ignored
+from cluster.steps import duration
+from cluster.volumes import Template, with_template
+from cluster.waiting import attempts
+
+__all__ = ["Trial", "trial_stateful_set", "volumes_of"]
+
+NAME = "app.kubernetes.io/name"
+COMPONENT = "volume-trial"
+PLACEMENT = (
+    *("affinity", "topologySpreadConstraints", "nodeSelector", "tolerations", "schedulerName"),
+    *("runtimeClassName", "securityContext", "imagePullSecrets", "serviceAccountName"),
+)
+"""The fields of a pod's spec that decide where it runs, and as whom it mounts a volume."""
+RESOURCES = {"cpu": "50m", "memory": "64Mi"}
+TIMEOUT_S, POLL_S = 300.0, 2.0
+"""The timeout leaves an autoscaler time to add a node."""
+REMOVAL_TIMEOUT_S = 300.0
+PROVISIONED = "pv.kubernetes.io/provisioned-by"
+PROVISIONER = "volume.kubernetes.io/storage-provisioner"
+
+
+def trial_stateful_set(original: Any, name: str, template: Template, replicas: int) -> dict[str, Any]:
+    """Return a StatefulSet whose pods are placed among each other like those of the original."""
+    spec = with_template(original, template)["spec"]
+    pod, labels = spec["template"]["spec"], spec["selector"]["matchLabels"]
+    placement = {key: _for_trial(pod[key], labels[NAME]) for key in PLACEMENT if key in pod}
+    labels = _for_trial(labels, labels[NAME])
+    [postgres] = (one for one in pod["containers"] if one["name"] == "postgres")
+    container = {
+        key: postgres[key] for key in ("image", "imagePullPolicy", "securityContext") if key in postgres
+    }
+    container |= {
+        "name": "trial",
+        "command": [
+            "sh",
+            "-c",
+            "touch /trial/file && rm /trial/file && touch /dev/shm/ok && exec sleep infinity",
+        ],
+        "readinessProbe": {"exec": {"command": ["test", "-e", "/dev/shm/ok"]}, "periodSeconds": 2},
+        "resources": {"requests": RESOURCES, "limits": RESOURCES},
+        "volumeMounts": [{"name": "data", "mountPath": "/trial"}],
+    }
+    own = {
+        "containers": [container],
+        "automountServiceAccountToken": False,
+        "terminationGracePeriodSeconds": 1,
+    }
+    return {
+        "apiVersion": "apps/v1",
+        "kind": "StatefulSet",
+        "metadata": {"name": name, "labels": labels},
+        "spec": {
+            "replicas": replicas,
+            "podManagementPolicy": "Parallel",
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": placement | own},
+            "volumeClaimTemplates": [
+                {"metadata": {"name": "data"}, "spec": spec["volumeClaimTemplates"][0]["spec"]}
+            ],
+        },
+    }
+
+
+def _for_trial(value: Any, component: str) -> Any:
+    """Return a copy whose label selectors select the trial's pods instead of the component's."""
+    if isinstance(value, dict):
+        return {
+            k: COMPONENT if (k, v) == (NAME, component) else _for_trial(v, component)
+            for k, v in value.items()
+        }
+    return [_for_trial(one, component) for one in value] if isinstance(value, list) else value
+
+
+def volumes_of(kubectl: Kubectl, prefix: str) -> list[Any] | None:
+    """Return the PersistentVolumes of present and former claims with this prefix, or None if they may not be listed."""
+    output = kubectl.try_run("get", "persistentvolumes", "--output=json")
+    if output is None:
+        return None
+    claims = ((one, one["spec"].get("claimRef", {})) for one in json.loads(output)["items"])
+    return [
+        one
+        for one, claim in claims
+        if claim.get("namespace") == kubectl.namespace and claim["name"].startswith(prefix)
+    ]
+
+
+@dataclass(frozen=True)
+class Trial:
+    """An installation's trial. Methods raise KubectlError and StepFailed."""
+
+    installation: Installation
+    kubectl: Kubectl
+    shell: Shell
+
+    @property
+    def _name(self) -> str:
+        return self.installation.named(COMPONENT)
+
+    def run(self, original: Any, template: Template, replicas: int) -> None:
+        """Bind and mount this many volumes for pods like those of the StatefulSet `original`, and give them back."""
+        try:
+            manifest = trial_stateful_set(original, self._name, template, replicas)
+            self.kubectl.run("create", "--filename=-", stdin=json.dumps(manifest))
+            self._wait(template, replicas)
+        finally:
+            self.shell.say("removing the trial volumes")
+            with signals_ignored():
+                self.remove()
+
+    def _wait(self, template: Template, replicas: int) -> None:
+        shown = ""
+        for _ in attempts(TIMEOUT_S, POLL_S):
+            ready = self.kubectl.get("statefulset", self._name).get("status", {}).get("readyReplicas", 0)
+            if ready == replicas:
+                return
+            text = f"{ready} of {replicas} trial volumes of {template.size} work{self._latest_event()}"
+            if text != shown:
+                self.shell.say(shown := text)
+        raise StepFailed(
+            f"the volumes of the StorageClass {template.storage_class} cannot be bound: after "
+            f"{duration(TIMEOUT_S)}, {shown}",
+            "correct the StorageClass or the quota, or choose another class; no claim was deleted",
+            has_explained=True,
+        )
+
+    def _latest_event(self) -> str:
+        """Return the latest warning about the trial's present objects, or else their latest event."""
+        found = self.kubectl.get(
+            "statefulsets,pods,persistentvolumeclaims", self.installation.selector(COMPONENT)
+        )
+        uids = {one["metadata"]["uid"] for one in found["items"]}
+        output = self.kubectl.try_run(
+            "get", "events", "--sort-by=.metadata.creationTimestamp", "--output=json"
+        )
+        events = [
+            one
+            for one in json.loads(output or "{}").get("items", ())
+            if one["involvedObject"].get("uid") in uids
+        ]
+        events.sort(key=lambda one: (one["type"] == "Warning", one["reason"] == "ExternalProvisioning"))
+        return f"; {events[-1]['reason']}: {events[-1].get('message', '')}" if events else ""
+
+    def remove(self) -> None:
+        """Remove what a trial has left. Volumes that their reclaim policy would retain are deleted or freed."""
+        kubectl, selector = self.kubectl, self.installation.selector(COMPONENT)
+        kubectl.run("delete", "statefulsets", selector, "--cascade=foreground", timeout_s=REMOVAL_TIMEOUT_S)
+        claims = kubectl.get("persistentvolumeclaims", selector)["items"]
+        kubectl.run("delete", "persistentvolumeclaims", selector, timeout_s=REMOVAL_TIMEOUT_S)
+        found = volumes_of(kubectl, f"data-{self._name}-")
+        if found is None:
+            self._report_unknown([one for one in claims if one["spec"].get("volumeName")])
+        for volume in found or ():
+            if volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain":
+                # An administrator's volume must become available again, because an instance may need it next.
+                is_dynamic = PROVISIONED in volume["metadata"].get("annotations", {})
+                spec = {"persistentVolumeReclaimPolicy": "Delete"} if is_dynamic else {"claimRef": None}
+                patch = f"--patch={json.dumps({'spec': spec})}"
+                kubectl.run("patch", "persistentvolume", volume["metadata"]["name"], "--type=merge", patch)
+
+    def _report_unknown(self, claims: list[Any]) -> None:
+        names = ", ".join(one["spec"]["volumeName"] for one in claims)
+        if any(PROVISIONER not in one["metadata"].get("annotations", {}) for one in claims):
+            raise StepFailed(
+                f"the trial has used the PersistentVolumes {names}, and you lack the permission to free them",
+                "have an administrator run the same command",
+            )
+        if claims:
+            self.shell.announce(f"if the class retains volumes, have an administrator delete {names}")
