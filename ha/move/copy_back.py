@@ -146,10 +146,13 @@ class CopyBack:
         return len(differing)
 
     def _differing(self, step: str, there: Session, here: Session, tables: Sequence[Table]) -> list[Table]:
+        # Planning a query runs users' functions in index expressions, which could change a table that was found equal.
+        there.rows("SAVEPOINT comparison; SET LOCAL transaction_read_only = on")
         found = []
         for number, table in enumerate(tables):
             self.report(f"{step}: {number} of {len(tables)} tables")
             found += [table] if differing_buckets(*read_both(there, here, table)) else []
+        there.rows("ROLLBACK TO comparison; RELEASE comparison")
         return found
 
 

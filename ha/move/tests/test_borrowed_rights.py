@@ -40,6 +40,29 @@ def test_planted_functions_borrow_no_rights(move):
     assert len({one.place for one in seen}) > len(PLACES) / 2
 
 
+def test_planted_functions_borrow_no_rights_on_the_way_back(move):
+    if move.source.major < 14:
+        pytest.skip("the planted schema needs PostgreSQL 14")
+    move.config["pause"] = True
+    move.source.sql("GRANT CREATE ON SCHEMA public TO report")
+    with closing(move.source.log_in("report")) as session:
+        rows(session, planted())
+    move.until_ready()
+    move.switch()
+    places = {"check", "generated", "index", "predicate", "domain_check", "exclusion", "partition_key"}
+    with closing(move.target.log_in("report")) as session:
+        for place in (*places, "policy", "trigger", "rule", "foreign_key_statistics"):
+            rows(session, f"INSERT INTO in_{place} VALUES (2, 2)")
+    there, here = len(move.source.log), len(move.target.log)
+    move.mover.command("reopen")
+    assert move.run_until(lambda status: status["finished"])["phase"] == "reopened"
+    on_source = calls(move.source.log[there:])
+    assert places <= {one.place for one in on_source}
+    assert {(one.role, one.login, one.borrowed) for one in on_source | calls(move.target.log[here:])} == {
+        (role, role, ()) for role in (move.context.state.name, "kube_flask.loader.move.reader")
+    }
+
+
 @pytest.mark.parametrize(
     "place",
     [
@@ -58,6 +81,23 @@ def test_a_function_cannot_grant_itself_another_roles_table(move, place):
     assert move.switch()["equal"]
     with closing(move.target.log_in("report")) as session:
         assert "permission denied" in refusal(lambda: rows(session, "TABLE secret"))
+
+
+def test_a_function_cannot_change_another_roles_table_after_its_comparison_on_the_way_back(move):
+    move.source.sql("""
+        CREATE SCHEMA report AUTHORIZATION report; SET ROLE shop;
+        CREATE TABLE kept (id int PRIMARY KEY); INSERT INTO kept VALUES (1);
+        RESET ROLE; SET SESSION AUTHORIZATION report;
+        CREATE FUNCTION report.empty() RETURNS int LANGUAGE plpgsql AS $$BEGIN
+            DELETE FROM public.kept WHERE current_user ~ '^kube_flask_move_';
+            RETURN 1; EXCEPTION WHEN others THEN RETURN 0; END$$;
+        CREATE FUNCTION report.one() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN report.empty(); END';
+        CREATE TABLE report.t (id int PRIMARY KEY); CREATE INDEX ON report.t ((id + report.one()))""")
+    move.until_ready()
+    assert move.switch()["equal"]
+    move.mover.command("reopen")
+    assert move.run_until(lambda status: status["finished"])["phase"] == "reopened"
+    assert move.source.sql("TABLE kept") == [(1,)]
 
 
 def test_no_role_of_the_move_outlives_the_load_with_both_a_login_and_memberships(move):
