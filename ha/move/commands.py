@@ -169,12 +169,23 @@ def _go_back(move: Context, state: State, action: str, *, copies: bool) -> str:
         return "the source is open already, and the data here stays"
     if state.phase != "switched" and not states.is_restored(state, move.memory.lineage):
         return "the source is being reopened"
-    if move.memory.final_comparison:
-        move.memory.final_comparison.cancel()
     with Scope(STEP_S) as scope:
+        _end_comparison(move, scope, state, copies=copies)
         run_step(move, scope)
         assert move.state is not None
         return way_back.begin(move, scope, move.state, copies=copies)
+
+
+def _end_comparison(move: Context, scope: Scope, state: State, *, copies: bool) -> None:
+    """Cancel the comparison at the switch, which cannot be repeated, only if the source is going to be reopened."""
+    if (comparison := move.memory.final_comparison) and comparison.is_running:
+        if copies:
+            raise MoveError(
+                "the comparison at the switch is still running, and a copy would delete rows that only the source has."
+                " Run `ha move --wait` first, or leave later writes here with `ha move reopen --without-copy`"
+            )
+        move.locate(scope, state)
+        comparison.cancel()
 
 
 def _start_over(move: Context, state: State) -> str:

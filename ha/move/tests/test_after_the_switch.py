@@ -93,6 +93,25 @@ def test_a_difference_is_found_beside_a_migration(move, comparing):
     assert status["result"].endswith("so keep the source: shop: public.c")
 
 
+def test_a_refused_reopen_lets_the_comparison_finish(move, comparing):
+    switch, finish = comparing
+    move.target.sql("DELETE FROM c WHERE id = 2")
+    switch()
+    with pytest.raises(MoveError, match="comparison at the switch is still running"):
+        move.mover.command("reopen")
+    move.config["port"] = move.target.port
+    with pytest.raises(MoveError, match="no reachable primary"):
+        move.mover.command("reopen", copies=False)
+    move.config["port"] = move.source.port
+    assert finish()["differed"]
+
+
+def test_a_reopen_without_the_copy_does_not_wait_for_the_comparison(move, comparing):
+    comparing[0]()
+    move.mover.command("reopen", copies=False)
+    assert move.run_until(lambda status: status["finished"])["phase"] == "reopened"
+
+
 def test_a_database_that_is_declared_later_leaves_the_sources_service_working(move):
     application(move.source, TABLES)
     move.declared = replace(move.declared, switches=True)
