@@ -13,6 +13,7 @@ from ha.move.commands import run_command, switch_if_declared
 from ha.move.context import ERRORS, STEP_S, Context
 from ha.move.scope import MoveError, Scope, brief
 from ha.move.source import SeveralPrimaries
+from ha.move.source_restart import MAY_BE_PAUSED
 from ha.move.steps import run_step
 
 __all__ = ["Mover"]
@@ -107,9 +108,7 @@ class Mover:
             else "",
             "switch_declared": memory.switches,
             "blockers": [*memory.blockers, *filter(None, [memory.switch_error])],
-            "notes": list(
-                dict.fromkeys([*memory.notes, *(replica.notes if replica else ()), *self._left_out()])
-            ),
+            "notes": self._notes(),
             "direct_clients": memory.direct_clients,
             "restarted_because": memory.restarted_because,
             "retry_in_s": max(0, round(memory.retry_at - time.monotonic())),
@@ -134,6 +133,12 @@ class Mover:
         if comparison and comparison.is_running:
             return "comparing the rows as of the switch"
         return replica.step if replica and replica.is_busy else self._move.memory.step
+
+    def _notes(self) -> list[str]:
+        state, memory = self._move.state, self._move.memory
+        of_copy = replica.notes if (replica := memory.replica) else ()
+        paused = [MAY_BE_PAUSED] if state and state.may_be_paused else []
+        return list(dict.fromkeys([*paused, *memory.notes, *of_copy, *self._left_out()]))
 
     def _left_out(self) -> list[str]:
         """Return a note for each database that the settings have gained since this move began."""

@@ -26,7 +26,7 @@ from ha.move.source_disk import free_mb
 from ha.move.state import State
 from ha.move.switch import drain
 
-__all__ = ["assess", "reset_parameters", "restart", "resume_failover", "settling_s"]
+__all__ = ["MAY_BE_PAUSED", "assess", "reset_parameters", "restart", "resume_failover", "settling_s"]
 
 log = logging.getLogger("ha.move")
 DOWN_S, RECOVERY_S = 240.0, 90.0
@@ -36,6 +36,10 @@ ANSWER_S = 2.0
 """The wait for the answer to the restart. A slow server still runs the statement afterwards."""
 GIVE_UP_S = 600.0
 """Failover is turned on again without an instance that has not answered for this long, once another one answers."""
+MAY_BE_PAUSED = (
+    "the source's automatic failover may still be off, because an instance did not answer after `ha move restart`; see"
+    " docs/how-to/move.md#turn-the-sources-failover-on-by-hand"
+)
 PARAMETERS = "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size') <> '-1'"
 PENDING = """
 SELECT format('the restart would also apply this change of the source''s parameters, or fail on it: %s. Undo it',
@@ -269,7 +273,7 @@ def resume_failover(move: Context, scope: Scope, state: State) -> list[str]:
     if late_s >= 0:
         cluster = read_cluster(move, scope, state)
         repmgr.resume(cluster)
-        if cluster.instances and not cluster.missing:
+        if is_resumed := bool(cluster.instances and not cluster.missing):
             log.info("move: the source's automatic failover is on again")
         elif late_s < GIVE_UP_S or not (cluster.instances or state.phase == "stopping"):
             move.locate(scope, state)
@@ -277,8 +281,8 @@ def resume_failover(move: Context, scope: Scope, state: State) -> list[str]:
                 f"waiting to turn the source's failover on again: {why}" for why in repmgr.problems(cluster)
             ]
         else:
-            log.error("move: repmgrd may still be paused on the source; run there: repmgr service unpause")
-        state = move.save(replace(state, failover_off_until=0.0))
+            log.error("move: %s", MAY_BE_PAUSED)
+        state = move.save(replace(state, failover_off_until=0.0, may_be_paused=not is_resumed))
     move.locate(scope, state)
     return []
 

@@ -65,6 +65,8 @@ class State:
     """The source's timeline at the switch, or when it was last seen after that."""
     failover_off_until: float = 0.0
     """Unless this is 0, `ha move restart` may have turned the source's failover off. It stays off until this time."""
+    may_be_paused: bool = False
+    """Whether the mover has given up turning the source's failover on again on every instance."""
     altered: Sequence[str] = field(default_factory=list)
     """The parameters that `ha move restart` has set on the source."""
     failed_pause: str = ""

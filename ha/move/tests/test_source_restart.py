@@ -116,7 +116,22 @@ def test_a_failover_that_is_off_is_forgotten_for_an_unreachable_source_only_afte
     move.source.stop()
     assert "failover is off" in move.tick()["step"]
     move.mover.command("stop")
-    assert move.run_until(lambda status: status["finished"])["step"] == ""
+    status = move.run_until(lambda status: status["finished"])
+    assert status["step"] == ""
+    assert "automatic failover may still be off" in "".join(status["notes"])
+
+
+@pytest.mark.full
+def test_stop_finishes_only_when_the_failover_is_on_again(move, monkeypatch):
+    resumed = []
+    monkeypatch.setattr(repmgr, "read", lambda *_: Cluster([PRIMARY, STANDBY], NODES))
+    monkeypatch.setattr(repmgr, "resume", resumed.append)
+    move.tick()
+    move.context.save(replace(move.context.state, failover_off_until=time.time() + 3600))
+    move.mover.command("stop")
+    assert [move.tick()["finished"] for _ in range(3)] + resumed == [False] * 3
+    move.context.save(replace(move.context.state, failover_off_until=time.time()))
+    assert (move.run_until(lambda status: status["finished"])["notes"], len(resumed)) == ([], 1)
 
 
 @pytest.mark.full
