@@ -33,6 +33,11 @@ RESTORED_ON_THE_WAY_BACK = (
     "the state of the move is from a backup or from before `ha unlock`, in the middle of `ha move reopen`. Run that"
     " command again"
 )
+RESTORED_BEFORE_THE_WAY_BACK = (
+    "the source is open, and the data here is from a backup or from before `ha unlock`, so the roles were closed here."
+    " To use this data instead of the source's, give them NOLOGIN on the source, and then LOGIN here"
+)
+BOTH_SIDES = "these roles can log in on the source again, so BOTH sides accept writes: {}"
 
 
 def run_step(move: Context, scope: Scope) -> list[str]:
@@ -266,7 +271,8 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
         state = move.save(replace(state if state.result else _with_verdict(state, memory), is_loaded=False))
         memory.final_comparison = None
     if state.lineage not in ("", memory.lineage):
-        return [RESTORED_BEFORE_THE_CLEANUP.format(state.name)] if state.is_published else []
+        leftovers = [RESTORED_BEFORE_THE_CLEANUP.format(state.name)] if state.is_published else []
+        return _guard_restored(move, scope, state) or leftovers
     source, state = move.locate(scope, state)
     state, blockers = _guard_source(move, scope, source, state)
     if state.is_published:
@@ -275,6 +281,27 @@ def _finish(move: Context, scope: Scope, state: State) -> list[str]:
     if (cleaned := replace(state, is_published=False, timeline=source.timeline)) != state:
         move.save(cleaned)
     return blockers
+
+
+def _guard_restored(move: Context, scope: Scope, state: State) -> list[str]:
+    """Close the roles here if the source is open, because a backup may predate `ha move reopen`.
+
+    This only reads the source, and closes the roles only once, so that an operator can choose the restored data.
+    """
+    source, state = move.locate(scope, state)
+    admin = source.admin(scope, next(iter(state.databases.values())))
+    reopened = stand_in.open_roles(admin, state.closed, source.probe_role)
+    move.memory.is_source_closed = False if reopened else None
+    if not reopened:
+        return []
+    roles = [*state.roles, *move.logins(state)]
+    if not state.was_open:
+        log.error("move: the source is open after a restore or `ha unlock`; closing the roles here")
+        move.target.close_roles(scope, roles)
+        move.save(replace(state, was_open=True))
+    if move.target.open_roles(scope, roles):
+        return [BOTH_SIDES.format(", ".join(reopened))]
+    return [RESTORED_BEFORE_THE_WAY_BACK]
 
 
 def _guard_source(move: Context, scope: Scope, source: Source, state: State) -> tuple[State, list[str]]:
@@ -295,9 +322,7 @@ def _close_again(
 ) -> list[str]:
     theirs = list(state.databases.values())
     if not states.may_close_again(state, source.timeline, time.time()):
-        return [
-            f"these roles can log in on the source again, so BOTH sides accept writes: {', '.join(reopened)}"
-        ]
+        return [BOTH_SIDES.format(", ".join(reopened))]
     log.error("move: the source has failed over; closing these roles on it again: %s", ", ".join(reopened))
     source_fence.close(admin, reopened, theirs)
     source_fence.terminate(scope, admin, reopened, theirs)

@@ -269,6 +269,41 @@ def test_a_backup_from_before_the_cleanup_can_go_back(move):
     assert (reopen(move, copies=False)["phase"], move.source.sql(LEFTOVERS)) == ("reopened", [])
 
 
+def restore(move, state):
+    """Give the target this state and its open roles again, in a new lineage."""
+    move.context.save(state, open_roles=True)
+    move.target.sql("ALTER DATABASE shop RESET default_transaction_read_only", "postgres")
+    move.epoch, move.lineage = move.epoch + 1, "restored"
+
+
+def test_a_backup_from_before_the_reopen_does_not_open_both_sides(switched):
+    backup = switched.context.state
+    reopen(switched)
+    application(switched.source, "INSERT INTO ledger DEFAULT VALUES")
+    switched.declared = replace(switched.declared, switches=True)
+    restore(switched, backup)
+    status = switched.tick()
+    assert (open_sides(switched), switched.mover.outcome()) == ((True, False), {"reopened": True})
+    assert "next      ha move reopen --without-copy" in "\n".join(report(status))
+    with pytest.raises(MoveError, match="may have newer writes"):
+        switched.mover.command("reopen")
+    # An operator may choose the restored data.
+    switched.target.sql("ALTER ROLE shop LOGIN")
+    assert ("BOTH sides" in switched.tick()["blockers"][0], switched.target.is_open) == (True, True)
+    assert reopen(switched, copies=False)["phase"] == "reopened"
+    assert (open_sides(switched), ids(switched.source)) == ((True, False), {1, 2, 3})
+
+
+def test_a_restore_keeps_the_applications_here_while_the_source_is_closed_or_gone(move):
+    move.config["probe_role"] = "shop"
+    move.until_ready()
+    move.switch()
+    restore(move, move.context.state)
+    assert (move.tick()["blockers"], move.target.is_open) == ([], True)
+    move.source.stop()
+    assert (move.tick()["source_reopened"], move.target.is_open) == (False, True)
+
+
 def test_a_deferred_trigger_cannot_change_rows_after_their_comparison(move):
     move.config["pause"] = True
     application(
