@@ -68,7 +68,7 @@ def ready(migration: Migration) -> None:
         migration.there("scale", "deployment/shop", "--replicas=0")
         migration.there("wait", "--for=delete", "pod", "--selector=app=shop")
         migration.follow(GO_BACK)
-        migration.target_sql("DROP TABLE lines, orders, customers")
+        migration.target_sql("SET default_transaction_read_only = off", "DROP TABLE lines, orders, customers")
         migration.ha("move", "start", "--wait")
         migration.there("scale", "deployment/shop", "--replicas=1")
     migration.wait_for(lambda status: status["ready"] and not status["direct_clients"])

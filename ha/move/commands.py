@@ -192,6 +192,8 @@ def _start_over(move: Context, state: State) -> str:
     with Scope(STEP_S) as scope:
         if blockers := move.why_occupied(scope, state.databases):
             raise MoveError(blockers[0])
+        if state.phase == "reopened":
+            move.target.allow_writes(scope, state.databases)
     move.memory = Memory(move.memory.epoch, move.memory.lineage)
     # Keep the address, so that the pooler pods' clients stay on the source.
     move.save(State(state.name, state.databases, "checking", move.memory.lineage, state.address, state.roles))

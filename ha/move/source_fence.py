@@ -26,6 +26,7 @@ __all__ = [
     "terminate",
     "terminate_all",
     "terminate_idle_from",
+    "terminate_present",
     "terminate_probes",
 ]
 
@@ -62,6 +63,9 @@ IS_PROBE = "(usename, client_addr) IS NOT DISTINCT FROM (%s::name, '127.0.0.1'::
 PROBES = (
     f"SELECT pid FROM pg_stat_activity WHERE {IS_PROBE} AND datname = ANY (%s) AND application_name <> %s"
 )
+PRESENT = """
+SELECT pid FROM pg_stat_activity WHERE datname = ANY (%s) AND backend_type = 'client backend' AND application_name <> %s
+"""
 TERMINATE_THESE = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid = ANY (%s)"
 CLIENTS = f"""
 SELECT DISTINCT usename, coalesce(host(client_addr), 'a local socket') FROM pg_stat_activity
@@ -153,6 +157,13 @@ def terminate_all(scope: Scope, admin: Session, name: str, databases: Collection
     """Terminate every client's session in these databases but the move's, and wait for them. Raises MoveError."""
     if not scope.wait(lambda: not admin.rows(TERMINATE_ALL, (list(databases), name)), WAIT_S):
         raise MoveError("a session on the source does not exit")
+
+
+def terminate_present(scope: Scope, admin: Session, name: str, databases: Collection[str]) -> None:
+    """Terminate the clients' sessions in these databases but the move's. Their clients may log in again at once."""
+    pids = admin.column(PRESENT, (list(databases), name))
+    if pids and not scope.wait(lambda: not admin.rows(TERMINATE_THESE, (pids,)), WAIT_S):
+        raise MoveError("a client's session does not exit")
 
 
 def terminate_probes(scope: Scope, admin: Session, name: str, role: str, databases: Collection[str]) -> None:

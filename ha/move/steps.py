@@ -82,6 +82,8 @@ def _claim(move: Context, scope: Scope) -> list[str]:
     databases = move.config["databases"]
     if blockers := move.why_occupied(scope, databases):
         return blockers
+    if move.state and move.state.phase == "reopened":
+        move.target.allow_writes(scope, move.state.databases.keys() & databases.keys())
     move.save(State(f"{SUBSCRIBER}_{secrets.token_hex(4)}", databases, lineage=move.memory.lineage))
     return []
 

@@ -122,6 +122,12 @@ class Target:
                 admin.run("ALTER ROLE {} NOLOGIN", role)
             admin.rows(TERMINATE, (opened,))
 
+    def allow_writes(self, scope: Scope, databases: Iterable[str]) -> None:
+        """Remove the read-only default that `ha move reopen` gives the databases."""
+        admin = self.admin(scope)
+        for database in self.existing(scope, databases):
+            admin.run("ALTER DATABASE {} RESET default_transaction_read_only", database)
+
     def create_roles(self, scope: Scope, roles: Collection[str]) -> None:
         """Create the reader and the subscriptions' owner. An apply worker needs LOGIN, but no client can use it."""
         admin = self.admin(scope)

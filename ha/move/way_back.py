@@ -1,8 +1,9 @@
 """`ha move reopen`: return to the source after the switch.
 
-This reverses the switch. The pooler pods hold their clients, the roles are closed here, and later writes are copied
-back. One synchronous commit then gives the phase `reopened`, and only after it is the source opened (steps.reopen).
-Before that commit, any failure is undone by opening the roles here again. The data here is never removed.
+This reverses the switch. The pooler pods hold their clients, the roles are closed here, the databases become read-only
+by default, and later writes are copied back. One synchronous commit then gives the phase `reopened`, and only after it
+is the source opened (steps.reopen). Before that commit, any failure is undone by opening this side again. The data here
+is never removed.
 """
 
 from __future__ import annotations
@@ -13,12 +14,13 @@ from functools import partial
 
 from ha.base.twin_logins import TWINNED, twin
 from ha.move import source_fence, stand_in
-from ha.move.context import ERRORS, Context
+from ha.move.context import ERRORS, STEP_S, Context
 from ha.move.copy_back import STANDBYS_S, WITH_A_DUMP, CopyBack
 from ha.move.scope import MoveError, Scope, brief
 from ha.move.source import Source, remove_objects
 from ha.move.source_restart import reset_parameters
 from ha.move.state import State
+from ha.move.target import SUBSCRIBER
 
 __all__ = ["begin", "close_here", "why_not_copied"]
 
@@ -66,6 +68,8 @@ def close_here(move: Context, state: State) -> State | None:
         # With these two flags, the next step drops the copy's roles on both sides.
         undone = replace(state, phase="switched", is_loaded=True, is_published=True)
         move.load()
+        with Scope(STEP_S) as scope:
+            move.target.allow_writes(scope, state.databases)
         move.save(replace(undone, failed_reopen=brief(error)), open_roles=True)
         move.hold(False)
         move.platform.poolers.update(move.platform.poolers.addresses())
@@ -87,10 +91,11 @@ def _close_and_copy(move: Context, scope: Scope, state: State) -> State:
     poolers.update(poolers.addresses())
     move.announce("clients held")
     source_fence.await_logins(scope, here)
-    for role in move.target.open_roles(scope, state.roles):
-        here.run("ALTER ROLE {} NOLOGIN", role)
+    source_fence.close(here, move.target.open_roles(scope, state.roles), state.databases)
     # This includes an undeclared role that the operator has just closed, because its sessions go on.
     source_fence.terminate(scope, here, here.column(CLOSED_ROLES), state.databases)
+    # A superuser, or the caller of a SECURITY DEFINER function, is read-only by default only in a new session.
+    source_fence.terminate_present(scope, here, SUBSCRIBER, state.databases)
     # This fails on a former primary, whose successor may have newer rows.
     move.save(state)
     move.announce("target closed")

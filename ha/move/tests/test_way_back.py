@@ -4,6 +4,7 @@ import os
 import subprocess
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from ha.databases.declared import Database, Role
 from ha.move import copy_back
 from ha.move.scope import MoveError
 from ha.move.source import create_reader
-from ha.move.tests.servers import refusal, server, until
+from ha.move.tests.servers import PASSWORDS, refusal, server, until
 from ha.move.tests.test_after_the_switch import application
 from ha.move.tests.test_move_with_servers import (
     APPLICATION,
@@ -122,7 +123,8 @@ def test_a_copy_that_fails_changes_neither_side(switched, monkeypatch):
         [],
     )
     switched.source.sql("BEGIN READ WRITE; ALTER TABLE ledger DROP CONSTRAINT few; COMMIT")
-    assert (reopen(switched)["failed_reopen"], ids(switched.source)) == ("", {1, 2})
+    application(switched.target, "INSERT INTO ledger DEFAULT VALUES")
+    assert (reopen(switched)["failed_reopen"], ids(switched.source)) == ("", {1, 2, 3})
 
 
 def test_a_migration_since_the_switch_is_refused_until_the_source_has_it_too(switched):
@@ -178,10 +180,47 @@ def test_a_session_here_cannot_write_afterwards_and_the_move_can_begin_again(swi
         assert refusal(lambda: rows(session, "INSERT INTO ledger DEFAULT VALUES"))
     with pytest.raises(MoveError, match="not empty here"):
         switched.mover.command("start")
-    switched.target.sql("DROP TABLE ledger")
+    switched.target.sql("BEGIN READ WRITE; DROP TABLE ledger; COMMIT")
     switched.mover.command("start")
     switched.until_ready()
     assert (switched.switch()["equal"], ids(switched.target)) == (True, {1, 2})
+    application(switched.target, "INSERT INTO ledger DEFAULT VALUES")
+
+
+def test_a_move_with_another_list_of_databases_can_follow(switched):
+    reopen(switched)
+    switched.target.sql("BEGIN READ WRITE; DROP TABLE ledger; COMMIT")
+    switched.source.sql("CREATE DATABASE more OWNER shop", "postgres")
+    switched.config["databases"] = {"shop": "shop", "more": "more"}
+    databases = {**switched.declared.databases, "more": Database("shop")}
+    switched.declared = replace(switched.declared, databases=databases)
+    switched.until_ready()
+    assert switched.switch()["equal"]
+    application(switched.target, "INSERT INTO ledger DEFAULT VALUES")
+
+
+def test_neither_a_superuser_nor_a_definers_function_writes_behind_the_copy(move, monkeypatch):
+    monkeypatch.setitem(PASSWORDS, "ingest", "of ingest")
+    add = "CREATE FUNCTION add() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'INSERT INTO ledger DEFAULT VALUES'"
+    move.source.sql(f"{LEDGER}; {add}")
+    move.until_ready()
+    move.switch()
+    move.target.sql("CREATE ROLE ingest LOGIN PASSWORD 'of ingest'")
+    logins, errors = (move.target.connect, partial(move.target.log_in, "ingest")), []
+
+    def write():
+        for log_in in logins:
+            with closing(log_in()) as session:
+                errors.append(refusal(partial(rows, session, "SELECT add()")))
+
+    with closing(logins[0]()) as superuser, closing(logins[1]()) as ingest:
+        rows(ingest, "SELECT add()")
+        at_step(move, monkeypatch, "copied back", write)
+        assert reopen(move)["phase"] == "reopened"
+        assert all(refusal(partial(rows, one, "SELECT add()")) for one in (superuser, ingest))
+    write()
+    assert ["read-only transaction" in one for one in errors] == [True] * 4
+    assert ids(move.source) == ids(move.target) == {1, 2}
 
 
 def test_a_role_that_came_after_the_switch_cannot_write_behind_the_copy(switched):
