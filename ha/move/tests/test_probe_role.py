@@ -9,7 +9,7 @@ import pytest
 from ha.move import stand_in
 from ha.move.scope import MoveError
 from ha.move.tests.servers import ADMIN_PASSWORD, PASSWORDS, refusal, server, until
-from ha.move.tests.test_move_with_servers import LEDGER, LEFTOVERS, at_step, ids
+from ha.move.tests.test_move_with_servers import LEDGER, LEFTOVERS, Killed, at_step, ids
 from ha.tests.local_postgres import rows
 
 pytestmark = pytest.mark.full
@@ -90,6 +90,26 @@ def test_a_switch_that_is_undone_leaves_the_role_as_it_was(probed, monkeypatch):
     with pytest.raises(MoveError, match="the source accepts writes"):
         probed.mover.command("switch")
     assert (write(probed.source, WRITES[0]), probed.tick()["restarted_because"]) == ("", "")
+
+
+@pytest.mark.parametrize("step", ["source closed", "target opened", "privileges transferred"])
+def test_the_next_primarys_first_step_lets_the_probes_in(probed, monkeypatch, step):
+    def die(*_):
+        raise Killed
+
+    probed.until_ready()
+    with monkeypatch.context() as patch:
+        at_step(probed, patch, step, die)
+        patch.setattr(stand_in, "_run_keeping_password", die)
+        with pytest.raises(Killed):
+            probed.switch()
+    assert not probed.source.is_open
+    probed.epoch += 1
+    assert probed.tick()["blockers"] == []
+    if step == "source closed":
+        assert (write(probed.source, WRITES[0]), probed.target.is_open) == ("", False)
+    else:
+        assert (is_only_probed(probed.source), probed.target.is_open) == (True, True)
 
 
 def test_a_standby_that_missed_the_switch_gets_the_stand_in_when_it_becomes_the_source(probed):
