@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from cluster.importer.databases import SUPERUSER, application_role
 from cluster.importer.draft import Draft
 from cluster.importer.release import Release
+from cluster.importer.values import at, is_on
 from synth.settings import versions
 from synth.settings.kubernetes_versions import OLDEST
 from synth.settings.published_images import published
@@ -59,6 +60,13 @@ def _new_names(draft: Draft) -> Iterator[str]:
         yield (
             f"The application cannot log in as {SUPERUSER} here. You must be able to change its user to "
             f"{application_role(draft)}, which owns its database but is no superuser."
+        )
+    renamed = [new for new, old in draft.value("move.databases", {}).items() if new != old]
+    if renamed and is_on(at(draft.release.values, "postgresql.tls.enabled")):
+        yield (
+            f"Until the switch, a session with TLS cannot use the new database name {renamed[0]}, and most drivers use "
+            "the TLS that the old instances offer. In step 2, connect with sslmode=disable until the switch, or stop "
+            "the application until then."
         )
 
 
