@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from cluster.importer import workloads
-from cluster.importer.release import CHART, Release
-from cluster.importer.values import at, mapping
+from cluster.importer.documents import parse_documents
+from cluster.importer.release import CHART, EXISTING_SECRET, Release
+from cluster.importer.values import at, mapping, merged, nested, text
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import contexts
 from cluster.settings import Settings, cache_dir
@@ -25,6 +26,7 @@ __all__ = ["connect", "data", "helm_release", "live_release", "stateful_set"]
 
 ROOT = Path(__file__).resolve().parents[2]
 USERNAMES = "--output=go-template={{.data.usernames | base64decode}}"
+CHART_LABEL = r"--output=jsonpath={.metadata.labels.helm\.sh/chart}"
 
 
 def connect(kubeconfig: Path | None, context: str | None) -> Kubectl:
@@ -99,5 +101,24 @@ def _read(kubectl: Kubectl, name: str, namespace: str) -> Release:
     secret = workloads.custom_users_secret(objects, instances)
     users = kubectl.try_run("get", "secret", secret, scope, USERNAMES) if secret else ""
     found = workloads.release_of(objects, instances, "the running release", users or "")
-    top = at(helm_release(kubectl, found.name, found.namespace), "chart.metadata.name")
-    return found if top in (None, CHART) else replace(found, key=found.chart_name)
+    record = helm_release(kubectl, found.name, found.namespace)
+    if not found.text(*EXISTING_SECRET) and not _is_generated(kubectl, found.secret, instances, record):
+        found = replace(found, values=merged(found.values, nested(EXISTING_SECRET[-1], found.secret)))
+    return (
+        found if at(record, "chart.metadata.name") in (None, CHART) else replace(found, key=found.chart_name)
+    )
+
+
+def _is_generated(
+    kubectl: Kubectl, secret: str, instances: Mapping[Any, Any], record: Mapping[Any, Any]
+) -> bool:
+    """Return whether a Secret with the chart's default name is the chart's, because `existingSecret` may name it too.
+
+    Without Helm's record, the chart's label decides. A Secret that the user may not read counts as the chart's.
+    """
+    if manifest := text(record.get("manifest")):
+        objects = parse_documents(manifest, "the release")
+        return ("Secret", secret) in [(one.get("kind"), at(one, "metadata.name")) for one in objects]
+    scope = f"--namespace={instances['metadata']['namespace']}"
+    label = kubectl.try_run("get", "secret", secret, scope, CHART_LABEL)
+    return label is None or label.strip() == text(at(instances, 'metadata.labels."helm.sh/chart"'))

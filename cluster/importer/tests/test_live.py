@@ -1,5 +1,9 @@
 """A running release is read from its objects, without a Helm release Secret."""
 
+import base64
+import gzip
+import json
+
 import pytest
 import yaml
 
@@ -95,6 +99,39 @@ def test_the_objects_give_the_values(name):
             "startupProbe": {"enabled": True},
         },
     }
+
+
+@pytest.mark.parametrize(
+    ("kind_in_helms_record", "label", "is_users"),
+    [
+        ("Secret", "", False),
+        ("Service", "db-16.3.4", True),
+        ("", "db-16.3.4", False),
+        ("", "", True),
+        ("", "db-12.0.0", True),
+        ("", None, False),
+    ],
+)
+def test_an_existing_secret_may_have_the_charts_default_name(kind_in_helms_record, label, is_users):
+    name = "git-db-postgresql"
+    record = json.dumps({"manifest": f"---\nkind: {kind_in_helms_record}\nmetadata: {{name: {name}}}\n"})
+    encoded = base64.b64encode(base64.b64encode(gzip.compress(record.encode()))).decode()
+
+    class WithDefaultName(Cluster):
+        def get(self, *arguments):
+            return json.loads(json.dumps(super().get(*arguments)).replace('"login"', f'"{name}"'))
+
+        def try_run(self, *arguments):
+            if arguments[1] == "secrets":
+                return encoded if kind_in_helms_record else ""
+            return label if arguments[2] == name else super().try_run(*arguments)
+
+    release = live_release(WithDefaultName(), "git", "web")
+    assert (release.secret, release.values["postgresql"].get("existingSecret")) == (
+        name,
+        name if is_users else None,
+    )
+    assert ("postgresql" in release.missing_passwords) is not is_users
 
 
 def test_an_unknown_release_gets_those_that_exist():
