@@ -165,6 +165,13 @@ def _upkeep(settings: Settings) -> list[Alert]:
             "warning",
             "Less than 15 % of the volume of {{ $labels.pod }} is free: enlarge it",
         ),
+        Alert(
+            "VolumeAtMaxSize",
+            "max by (claim) (kube_flask_volume_at_max_size) == 1",
+            "1m",
+            "warning",
+            "{{ $labels.claim }} must grow, and has reached its max_size: raise that, or free space",
+        ),
         Alert("SettingRefused", "kube_flask_undone == 1", "5m", "warning", "{{ $labels.what }}"),
         Alert(
             "Blocked",

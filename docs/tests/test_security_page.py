@@ -14,7 +14,7 @@ from synth.tests.platform import Doc, Platform
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "security.md").read_text()
 EVERYTHING = ["databases.shop=", "postgres.readers=1", "monitoring.exporter=true", "tls.mode=require"]
 REPOSITORIES = (
-    ["backup.kind=volume"],
+    ["backup.kind=volume", "backup.max_size=1Ti", "storage.max_size=1Ti"],
     ["backup.kind=gcs", "backup.bucket=acme", "backup.credentials=own-keys"],
 )
 SETTINGS = {"own-keys": "backup.credentials"}

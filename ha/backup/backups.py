@@ -79,7 +79,7 @@ class Backups:
         self._index: ArchiveIndex | None = None
         self._read_at = 0.0
         self._expiry = Expiry()
-        self._space: dict[str, int] | None = None
+        self._space: dict[str, Any] | None = None
         self._space_at = 0.0
         self._unfinished = ""
         """The type of the last backup, unless it has succeeded."""

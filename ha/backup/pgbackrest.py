@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ha.backup.catalog import (
     Backup,
@@ -166,7 +166,7 @@ class PgBackRest:
         """Return the command that deletes one backup, and the incremental ones that are based on it."""
         return ["nice", "-n", "15", *self.command(f"--set={label}", "expire", lineage=lineage)]
 
-    def space(self) -> dict[str, int]:
+    def space(self) -> dict[str, Any]:
         """Return the backup volume's `free` and `size` in bytes. The server of an earlier release has no answer."""
         return parsed(self._run("--raw", "repo-get", SPACE_OBJECT, timeout_s=SPACE_S))
 

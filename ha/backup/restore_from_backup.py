@@ -297,6 +297,7 @@ class Restoring:
     def _copy(self, stanza: Stanza, backup: Backup) -> None:
         volume = self._volume
         volume.clear_incoming(self._beat)
+        volume.expect_data(backup.size)
         space = volume.disk_space()
         if space is not None and backup.size > space.free:
             needed, free = backup.size // MB, space.free // MB

@@ -87,6 +87,8 @@ class Folder:
     """Stores objects as files by bucket and key. As in any file system, a key cannot also be another key's folder."""
 
     def __init__(self, root: Path) -> None:
+        self.growth: Callable[[], object] = lambda: None
+        """Returns the report on the volume's automatic growth."""
         self._root = root
         self._parts = root / PARTS
         # Uploads that were in progress before a restart cannot be completed.
@@ -260,7 +262,7 @@ class Handler(BaseHTTPRequestHandler):
             case "GET" if not key:
                 self._list(bucket, query)
             case "GET" if key.endswith(f"/{SPACE_OBJECT}"):
-                self._send(200, described(self.folder.space()).encode())
+                self._send(200, described(self.folder.space(), self.folder.growth()).encode())
             case "GET" | "HEAD":
                 self._get(self.folder.path(bucket, key))
             case "PUT" if not fits(key, self._left, self.folder.space()):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import asdict
+from typing import Any
 
 from ha.postgres.limits.disk_space import MB, DiskSpace
 
@@ -31,14 +32,16 @@ def fits(key: str, length: int, space: DiskSpace) -> bool:
     return (reserve := next(reserves, None)) is None or space.free - length >= reserve
 
 
-def described(space: DiskSpace) -> str:
+def described(space: DiskSpace, growth: object = None) -> str:
     """Return the content of SPACE_OBJECT."""
-    return json.dumps(asdict(space))
+    return json.dumps(asdict(space) | ({"growth": growth} if growth else {}))
 
 
-def parsed(text: str) -> dict[str, int]:
-    """Return `free` and `size` in bytes from the content of SPACE_OBJECT. Raises ValueError."""
+def parsed(text: str) -> dict[str, Any]:
+    """Return `free` and `size` in bytes, and any report on `growth`, from SPACE_OBJECT. Raises ValueError."""
     match json.loads(text):
+        case {"free": int(free), "size": int(size), "growth": dict(growth)}:
+            return {"free": free, "size": size, "growth": growth}
         case {"free": int(free), "size": int(size)}:
             return {"free": free, "size": size}
     raise ValueError(f"{SPACE_OBJECT} has an unknown format")

@@ -27,9 +27,11 @@ from ha.commands.confirm import ask, why_not_confirmed
 from ha.commands.interrupts import interruptible, say
 from ha.commands.restore_advice import without_instances
 from ha.commands.restore_done import done
+from ha.commands.restore_space import enlarge, planned_size
 from ha.commands.restore_steps import affected_instances, carry_out, refused, set_aside_on
 from ha.commands.restore_undo import Undo, why_not_archivable
 from ha.commands.status import primary_among
+from ha.postgres.growth.claims import quantity
 from ha.postgres.version import why_unsupported
 from ha.site.report import phase
 
@@ -82,19 +84,24 @@ def _confirm_target(
 
     archive = archive_all if name == present else lambda: ""
     chosen = find_backups(tool, name, wanted, archive, say, search_all=bool(lineage))
-    if why := too_small(chosen[0], nodes):
+    size = planned_size(settings, chosen[0].size, nodes)
+    if not size and (why := too_small(chosen[0], nodes)):
         raise RestoreRefused(why)
     has_data = any(node.get("whole") for node in nodes)
     undo = _undo(tool, own, is_restored=name == own and str(wanted) == "latest") if has_data else None
     say(_warning(settings.cluster, name, wanted))
     if name != present and (warning := newer_data_warning(tool.histories(), name)):
         say(f"\n{warning}\n")
+    if size:
+        say(f"The volumes first grow to {quantity(size)} for both copies, and cannot shrink again.")
     if undo:
         say(_undo_outlook(settings, nodes, undo))
     if why := why_not_confirmed(settings.cluster, prompt):
         raise RestoreRefused(why)
     # Without a terminal, the typed answer leaves no line break.
     say("")
+    if size and (why := enlarge(settings, size, chosen[0].size)):
+        raise RestoreRefused(why)
     if undo and own and primary:
         undo = _archive_backlog(tool, undo, archive_all)
     return {"lineage": name, "at": str(wanted)}, undo

@@ -30,6 +30,7 @@ from ha.commands.unlock_advice import unlock_advice
 from ha.corruption.report import corruption_problems, corruption_warnings
 from ha.net.http import HttpStatusError, RequestError, RequestTimeout, call
 from ha.net.services import CLIENT_SERVICE, missing_services, ready_poolers, running_pool_addresses
+from ha.postgres.growth import report as growth
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.monitoring.login_check import SLOW_LOGIN_S
 from ha.postgres.monitoring.status import CLOSED
@@ -105,6 +106,7 @@ class Report:
             *blocks,
             *([NO_FAILOVER] if _wanted_members(self.nodes) == 1 else []),
             *disk_space_warnings(self.nodes),
+            *growth.warnings(growth.reports_of(self.nodes)),
             *corruption_warnings(self.nodes),
             *early,
             *slow,
@@ -398,7 +400,8 @@ def render(report: Report, cluster: str, console: Console) -> None:
     for image in image_lines([*report.nodes, *report.pools]):
         console.print(image, highlight=False, markup=False, soft_wrap=True)
     lines = connections_line(report.nodes), backup_line(report.nodes, time.time()), site.line(report.nodes)
-    for line in filter(None, (*lines, *(node.get("not_backed_up") for node in report.nodes))):
+    of_growth = growth.line(growth.reports_of(report.nodes))
+    for line in filter(None, (*lines, of_growth, *(node.get("not_backed_up") for node in report.nodes))):
         console.print(line, highlight=False, markup=False)
     for message in report.complete(report.why):
         # A message may contain a command, which line breaks would ruin.

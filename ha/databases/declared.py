@@ -90,6 +90,8 @@ class Declared:
     backup: Mapping[str, Any] = field(default_factory=dict)
     switches: bool = False
     """The setting `move.switch`."""
+    growth: Mapping[str, Any] = field(default_factory=dict)
+    """How the data volumes grow; empty without the setting `storage.max_size`."""
 
     @classmethod
     def parse(cls, files: Mapping[str, str]) -> Declared:
@@ -109,6 +111,7 @@ class Declared:
                 moving=tuple(agent.get("move", {}).get("databases", ())),
                 switches=agent.get("move", {}).get("switch") is True,
                 backup=dict(json.loads(files.get("ha.json", "{}")).get("backup", {})),
+                growth=dict(json.loads(files.get("growth.json", "{}")).get("data", {})),
             )
         except (KeyError, TypeError, AttributeError) as error:
             raise ValueError(f"databases.json: {error!r}") from error
@@ -214,7 +217,11 @@ class DeclaredSource:
 
     def _mounted(self) -> Declared | None:
         try:
-            optional = (name for name in ("sizing.json", "pg_hba.json") if (self._folder / name).exists())
+            optional = (
+                name
+                for name in ("sizing.json", "pg_hba.json", "growth.json")
+                if (self._folder / name).exists()
+            )
             names = ("databases.json", "parameters.json", "ha.json", *optional)
             return _parsed(tuple((name, (self._folder / name).read_text()) for name in names))
         except FileNotFoundError:

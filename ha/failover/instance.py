@@ -39,6 +39,8 @@ from ha.pods.rollout_order import reported_limits
 from ha.postgres.config.additions import Additions
 from ha.postgres.config.derived_parameters import DerivedParameters
 from ha.postgres.data_directory import Volume
+from ha.postgres.growth.data_size import data_size
+from ha.postgres.growth.grower import Grower
 from ha.postgres.monitoring.disk_activity import WriteCheck
 from ha.postgres.monitoring.early_warnings import EarlyWarnings
 from ha.postgres.monitoring.status import Answers, LogOnce, NodeStatus
@@ -71,6 +73,15 @@ class Instance:
         """While this instance is down for a major upgrade: the monotonic time until which the others wait for it."""
         self.volume = Volume(settings.volume)
         self.declared = DeclaredSource(KubernetesApi(), config_map=named(settings, CONFIG_MAP))
+        self.grower = Grower(
+            f"data-{settings.me}",
+            settings.volume,
+            lambda: self.declared.now.growth,
+            KubernetesApi(),
+            data_size=lambda: data_size(self.volume),
+            others=lambda: [f"data-{one.name}" for one in self.wanted().peers],
+        )
+        self.volume.expect_data = self.grower.expect_data
         self.server = server(settings, self.volume, self.heartbeat.beat)
         secrets = RoleSecrets(self.declared.api, settings.secrets)
         self.databases = Databases(self.declared, secrets, self.server.connect)

@@ -77,22 +77,32 @@ class KubernetesApi:
 
     def warn(self, pod: str, uid: str, reason: str, message: str) -> None:
         """Record an Event of the type Warning for a pod. `kubectl describe` finds it by the UID."""
+        self.record_event({"kind": "Pod", "name": pod, "uid": uid}, "Warning", reason, message)
+
+    def record_event(self, about: Mapping[str, str], level: str, reason: str, message: str) -> None:
+        """Record an Event for the object of the core API group with the `kind`, `name` and `uid` in `about`."""
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         event = {
-            "metadata": {"generateName": f"{pod}."},
-            "involvedObject": {
-                "apiVersion": "v1",
-                "kind": "Pod",
-                "namespace": self._namespace(),
-                "name": pod,
-                "uid": uid,
-            },
+            "metadata": {"generateName": f"{about['name']}."},
+            "involvedObject": {"apiVersion": "v1", "namespace": self._namespace(), **about},
             "source": {"component": "kube-flask"},
-            "type": "Warning",
+            "type": level,
             "reason": reason,
             "message": message,
         }
         self._call("POST", "events", event | {"firstTimestamp": now, "lastTimestamp": now, "count": 1})
+
+    def claim(self, name: str) -> dict[str, Any]:
+        """Return a PersistentVolumeClaim of this namespace."""
+        return self._call("GET", f"persistentvolumeclaims/{name}")
+
+    def resize_claim(self, name: str, version: str, size: str, *, dry_run: bool = False) -> None:
+        """Request a size for a claim. That fails with status 409 if its resourceVersion has changed."""
+        change = {
+            "metadata": {"resourceVersion": version},
+            "spec": {"resources": {"requests": {"storage": size}}},
+        }
+        self._call("PATCH", f"persistentvolumeclaims/{name}{'?dryRun=All' * dry_run}", change)
 
     def secret(self, name: str) -> tuple[dict[str, bytes], bool]:
         """Return the values of a Secret of this namespace, and whether the platform made it."""

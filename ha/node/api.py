@@ -33,6 +33,7 @@ from ha.net.http import PREFIX, Answer, Route, metrics_text, registry
 from ha.net.identity import identity_route
 from ha.node.serving_api import ServingApi
 from ha.pods.blocks import Block, block_family
+from ha.postgres.growth import report as growth
 from ha.postgres.monitoring.disk_activity import agent_waits_for_disk
 from ha.postgres.monitoring.status import ROLES, NodeStatus
 from ha.postgres.replication import register_upstream
@@ -121,8 +122,9 @@ class Endpoints:
                     instance.status(),
                     instance.phases.last,
                     instance.phases.epoch,
-                    instance.databases.problems,
+                    (*instance.databases.problems, *growth.obstacles(self._growth())),
                 ),
+                growth.families(self._growth()),
                 self.serving.families(),
                 [state_family(decider.state), block_family(blocks())],
                 [identity_family(instance.installation.now, instance.settings.restore_purpose)],
@@ -134,6 +136,10 @@ class Endpoints:
                 termination_families(),
             )
         )
+
+    def _growth(self) -> list[growth.Report]:
+        instance = self._instance
+        return growth.reports_of([{"growth": instance.grower.report, "backup": instance.backups.status}])
 
     def live(self, _: Any) -> Answer:
         """Liveness probe: fail if the main loop hangs, so that the kubelet restarts the container."""
@@ -177,6 +183,7 @@ class Endpoints:
             **({"blocks": [vars(one) for one in blocks]} if (blocks := self._blocks()) else {}),
             **({"early_warnings": early} if (early := self._instance.early_warnings.warnings) else {}),
             **({"not_backed_up": line} if (line := self._instance.early_warnings.not_backed_up) else {}),
+            **({"growth": report} if (report := self._instance.grower.report) else {}),
             **({"action_error": error} if (error := self._decider.lasting_error) else {}),
             **({"awaits_deletion": True} if self._instance.resync.awaits_deletion else {}),
             **({"backup": backup} if (backup := self._instance.backups.status) else {}),
@@ -346,6 +353,9 @@ class Endpoints:
                 request = RestoreStep("begin", RecoveryTarget(str(order["lineage"]), str(order["at"])))
             case "archive" if self._instance.settings.backup.on:
                 return self._archive_last_wal()
+            case "grow" if isinstance(order.get("bytes"), int):
+                self._instance.grower.request(order["bytes"])
+                return Answer(200, "requested")
             case "done" if isinstance(order.get("names", []), list):
                 return self._delete_old_data(order.get("names"))
             case _:

@@ -38,6 +38,7 @@ from ha.postgres import subscriptions
 from ha.postgres.config.derived_parameters import QueryLimits
 from ha.postgres.config.settings_parameters import FollowSettings
 from ha.postgres.config.upkeep import Upkeep
+from ha.postgres.growth.grower import POLL_S as GROWTH_POLL_S
 from ha.postgres.limits.backends import terminate
 from ha.postgres.limits.cpu_priority import ClientPriorities
 from ha.postgres.limits.query_memory import QueryMemory
@@ -139,7 +140,7 @@ class BackgroundTasks:
         ]
 
     def _on_demand(self) -> list[TaskThread]:
-        """Return the failure detectors whose threads exist only while they have work."""
+        """Return the failure detectors and guards whose threads exist only while they have work."""
         instance, owned = self._instance, self._owns_volume
         peers = instance.peers
         polls = [
@@ -156,6 +157,9 @@ class BackgroundTasks:
             TaskThread(
                 PeriodicTask("write_check", 0.5, instance.write_check.run),
                 needed=lambda: instance.watcher.observation.state is PrimaryState.NO_PROGRESS,
+            ),
+            TaskThread(
+                PeriodicTask("growth", GROWTH_POLL_S, instance.grower.run_once), needed=instance.grower.is_on
             ),
         ]
 

@@ -116,6 +116,8 @@ class Volume:
         """The data of a standby site, which replays the archive."""
         self.spaces = root / "pgdata.spaces"
         self.reserve = Reserve(root / "reserve")
+        self.expect_data: Callable[[int], None] = lambda _size: None
+        """Announces the size of a backup that is to be restored, so that the volume can grow. The agent sets it."""
         self._record = root / "node.json"
         self._file = AtomicFile(self._record)
         self._known: VolumeRecord | None = None

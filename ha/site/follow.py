@@ -358,6 +358,7 @@ class Follower:
 
     def _require_space(self, size: int) -> None:
         volume, resync = self._instance.volume, self._instance.resync
+        volume.expect_data(size)
         space = volume.disk_space()
         resync.awaits_deletion = False
         if space and size > space.free:

@@ -9,6 +9,7 @@ from typing import Any
 from synth.constructs import backup_config
 from synth.constructs.pod import HOSTS
 from synth.constructs.role_secrets import databases_json
+from synth.constructs.volume_growth import growth_file
 from synth.settings import Resources, Settings, derive, derived_parameters, parameters, pg_hba, versions
 from synth.settings.ports import AGENT_PORT, PCP_PORT, POOLED_PORT, PORT, READ_PORT
 from synth.settings.quantity import cpu_cores, memory_mb
@@ -152,4 +153,5 @@ def data(settings: Settings) -> dict[str, str]:
         "parameters.json": json.dumps(parameters.normalized(settings.postgres.parameters), indent=2) + "\n",
         "sizing.json": json.dumps(sizing_json(settings), indent=2) + "\n",
         **({"pg_hba.json": json.dumps(rules, indent=2) + "\n"} if rules else {}),
+        **growth_file(settings),
     }

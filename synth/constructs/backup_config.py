@@ -19,7 +19,7 @@ PORT = 8432
 FOLDER = "/etc/kube-flask/backup"
 DEFAULT_REGION = "us-east-1"
 """The region for S3 servers other than AWS, which accept this one if they check it at all."""
-ONLY_FOR_SYNTH = ("endpoint", "credentials", "identity", "size", "namespace", "service", "path")
+ONLY_FOR_SYNTH = ("endpoint", "credentials", "identity", "size", "max_size", "namespace", "service", "path")
 """The `backup` settings that are not copied into ha.json as they are."""
 
 

@@ -14,10 +14,12 @@ from synth.constructs import agent_config
 from synth.constructs.backup_config import NAME, PORT, backup_mounts, backup_volumes
 from synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
 from synth.constructs.pod import CONFIG_DIR, POD_NAME, container_resources, pod_spec
+from synth.constructs.rbac import add_role
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
 from synth.constructs.stateful_set import add_stateful_set, volume_claim_template
 from synth.constructs.tls_volume import tls_mounts, tls_volumes
 from synth.constructs.values import named_port
+from synth.constructs.volume_growth import claim_rule
 from synth.constructs.volumes import config_volume, empty_dir, mount, tmp_volume
 from synth.settings import Settings
 
@@ -65,7 +67,10 @@ def add_backup_repository(chart: Construct, settings: Settings) -> None:
             tmp_volume(),
         ],
         pods=settings.postgres.pods,
+        service_account=NAME if settings.backup.max_size else None,
     )
+    if settings.backup.max_size:
+        _add_service_account(Construct(chart, "store-growth"), settings)
     spec = k8s.StatefulSetSpec(
         service_name=settings.named(NAME),
         replicas=1,
@@ -85,3 +90,10 @@ def add_backup_repository(chart: Construct, settings: Settings) -> None:
         ),
     )
     add_stateful_set(chart, "store", object_metadata(settings, NAME), spec)
+
+
+def _add_service_account(chart: Construct, settings: Settings) -> None:
+    """Add the account with which the pod enlarges its claim, and records that as an Event."""
+    k8s.KubeServiceAccount(chart, "account", metadata=object_metadata(settings, NAME))
+    record = k8s.PolicyRule(api_groups=[""], resources=["events"], verbs=["create"])
+    add_role(chart, settings, NAME, [claim_rule([f"store-{settings.named(NAME)}-0"]), record])

@@ -15,6 +15,7 @@ from synth.constructs.admission.primary_last import add_primary_last_policy
 from synth.constructs.admission.rollout import add_rollout_policy
 from synth.constructs.admission.secret_copies import add_secret_copies_policy
 from synth.constructs.admission.unreachable_pods import add_unreachable_pods_policies
+from synth.constructs.admission.volume_growth import add_volume_growth_policies
 from synth.constructs.metadata import namespace_labels, platform_annotation
 from synth.settings import Settings
 
@@ -51,3 +52,4 @@ def _add_agent_policies(chart: Construct, settings: Settings) -> None:
     add_rollout_policy(chart, settings)
     add_secret_copies_policy(chart, settings)
     add_unreachable_pods_policies(chart, settings)
+    add_volume_growth_policies(chart, settings)

@@ -11,6 +11,7 @@ from synth.constructs import agent_config
 from synth.constructs.expected_objects import expected_objects_rules
 from synth.constructs.metadata import object_metadata
 from synth.constructs.role_secrets import secrets
+from synth.constructs.volume_growth import claim_rule
 from synth.settings import Settings
 
 __all__ = ["INSTANCES", "RBAC", "add_agent_service_account", "add_bound_role", "add_role"]
@@ -57,6 +58,8 @@ def add_agent_service_account(
     ]
     if component == "postgres":
         rules += expected_objects_rules(settings)
+    if component == "postgres" and settings.storage.max_size:
+        rules.append(claim_rule([f"data-{one}" for one in instances]))
     if component == "postgres" and settings.move.secret:
         of_source = [settings.move.secret]
         rules.append(

@@ -85,7 +85,7 @@ def add_restore_test(chart: Construct, settings: Settings) -> None:
     template = k8s.PodTemplateSpec(metadata=pod_metadata(settings, NAME, settings.postgres.pods), spec=pod)
     job = k8s.JobSpec(
         backoff_limit=1,
-        active_deadline_seconds=DAY_S * math.ceil(memory_bytes(settings.storage.size) / BYTES_PER_DAY),
+        active_deadline_seconds=DAY_S * math.ceil(memory_bytes(settings.storage.largest) / BYTES_PER_DAY),
         ttl_seconds_after_finished=KEPT_S,
         template=template,
     )
@@ -112,7 +112,7 @@ def schedule(every_d: int) -> str:
 
 
 def _scratch(settings: Settings) -> k8s.Volume:
-    """Return an ephemeral volume with the size and StorageClass of a data volume."""
-    spec = volume_claim_spec(settings.storage.size, settings.storage.class_name)
+    """Return an ephemeral volume with the StorageClass of a data volume, and the largest size that it can have."""
+    spec = volume_claim_spec(settings.storage.largest, settings.storage.class_name)
     template = k8s.PersistentVolumeClaimTemplate(spec=spec)
     return k8s.Volume(name="scratch", ephemeral=k8s.EphemeralVolumeSource(volume_claim_template=template))

@@ -10,7 +10,18 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator
 
-from synth.settings.value_types import Annotation, IntRange, LabelName, Memory, Text, group, name, require
+from synth.settings.quantity import memory_bytes
+from synth.settings.value_types import (
+    Annotation,
+    IntRange,
+    LabelName,
+    Memory,
+    MemoryOrNone,
+    Text,
+    group,
+    name,
+    require,
+)
 
 __all__ = [
     "NEEDS_KIND",
@@ -46,8 +57,8 @@ NEEDS_KIND = (
 def unused_settings(kind: str) -> tuple[str, ...]:
     """Return the `backup` settings without an effect for this kind, other than those that locate a repository."""
     if kind == "none":
-        return (*SCHEDULE, "size", "identity")
-    return ("size",) if kind in OBJECT_STORAGE else ()
+        return (*SCHEDULE, "size", "max_size", "identity")
+    return ("size", "max_size") if kind in OBJECT_STORAGE else ()
 
 
 def is_amazon(endpoint: str) -> bool:
@@ -168,6 +179,9 @@ class Backup:
     it starts an empty repository."""
     service: Annotated[str, Text(SERVICE, "backup or NAME-backup", optional=True)] = ""
     """With `namespace`: the Service of that deployment's backup volume, if its `name` differs from this one's."""
+    max_size: MemoryOrNone = ""
+    """If set, the backup volume grows automatically from `size` up to this size. Adding or removing it restarts the
+    backup pod."""
 
     def __post_init__(self) -> None:
         self._check_location()
@@ -179,6 +193,11 @@ class Backup:
         if self.kind == "none":
             for setting in unused_settings(self.kind):
                 require(self.is_default(setting, getattr(self, setting)), setting, NEEDS_KIND)
+        if self.max_size:
+            why = "applies only to this deployment's own backup volume; remove it"
+            require(self.kind == "volume" and not self.namespace, "max_size", why)
+            why = f"is {self.max_size}, less than backup.size ({self.size}); raise it, or remove it"
+            require(memory_bytes(self.max_size) >= memory_bytes(self.size), "max_size", why)
 
     @classmethod
     def is_default(cls, setting: str, value: object) -> bool:

@@ -45,12 +45,14 @@ def backup_notes(settings: Settings) -> list[str]:
 
 def _volume(settings: Settings) -> Iterator[str]:
     """Warn about the deployment's own backup volume."""
-    backup, data = settings.backup, settings.storage.size
+    backup, data = settings.backup, settings.storage.largest
     if backup.kind != "volume" or backup.namespace:
         return
-    if memory_bytes(backup.size) < memory_bytes(data) and (backup.size, data) != TRIAL_SIZES:
+    size = backup.max_size or backup.size
+    own, of_data = ("max_size" if one.max_size else "size" for one in (backup, settings.storage))
+    if memory_bytes(size) < memory_bytes(data) and (size, data) != TRIAL_SIZES:
         yield (
-            f"backup.size is {backup.size} for a database volume of {data} (storage.size); it must hold "
+            f"backup.{own} is {size} for a database volume of {data} (storage.{of_data}); it must hold "
             f"{math.ceil(backup.keep_d / backup.full_every_d) + 2} compressed full backups and "
             f"{backup.keep_d + backup.full_every_d} days of WAL, so raise it, or use a bucket"
         )

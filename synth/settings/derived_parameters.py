@@ -11,10 +11,12 @@ from typing import Any
 from synth.settings import Resources, Settings, parameters, sizing
 from synth.settings.quantity import cpu_cores, memory_mb
 
-__all__ = ["of_pod", "of_volume", "query_limits"]
+__all__ = ["of_pod", "of_volume", "query_limits", "usual_wal_mb"]
 
 TEMP_FILES_PERCENT = 30
 """The share of the volume for one process's temporary files: enough to sort the largest table that can be rewritten."""
+WAL_MB = {"max_wal_size": 512, "wal_keep_size": 256}
+"""The parameters that size pg_wal while no slot retains WAL, with their values in ha/templates/kube-flask.conf.j2."""
 MAX_TEMP_FILES_MB = (2**31 - 1) >> 10
 """The highest temp_file_limit that PostgreSQL accepts."""
 
@@ -50,6 +52,12 @@ def of_volume(settings: Settings) -> dict[str, str]:
         # The derived minimum could exceed the configured maximum.
         found.pop("min_wal_size", None)
     return found
+
+
+def usual_wal_mb(settings: Settings) -> int:
+    """Return how much WAL a busy instance keeps while all standbys and the archive keep up."""
+    values = of_volume(settings) | parameters.normalized(settings.postgres.parameters)
+    return sum(parameters.integer_value(values, name, default) for name, default in WAL_MB.items())
 
 
 def query_limits(settings: Settings) -> dict[str, Any]:

@@ -143,6 +143,9 @@ class Settings:
             "restore.lineage",
             "requires the `backup` settings of the repository to restore from",
         )
+        for part, ceiling in {"storage": self.storage.max_size, "backup": self.backup.max_size}.items():
+            why = "needs an admission policy, which `cluster_scoped: false` omits; remove one of the two"
+            require(self.cluster_scoped or not ceiling, f"{part}.max_size", why)
         self.site.check(self.backup)
         self.restore.check_purpose(self.copied_roles, self.client_addresses)
         self.monitoring.check(self.databases)

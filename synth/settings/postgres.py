@@ -15,6 +15,7 @@ from synth.settings.value_types import (
     Flag,
     IntRange,
     Memory,
+    MemoryOrNone,
     Number,
     ParameterValue,
     Text,
@@ -50,6 +51,8 @@ class Storage:
     size: Memory = "10Gi"
     """Size of each volume, at least 3Gi. Allow for WAL and twice the data, because a standby is recloned next to its
     old data. Enlarge existing volumes with `kube-flask grow`."""
+    max_size: MemoryOrNone = ""
+    """If set, the volumes grow automatically from `size` up to this size; see docs/how-to/disk-space.md."""
 
     def __post_init__(self) -> None:
         enough = memory_bytes(self.size) >= memory_bytes(MIN_STORAGE)
@@ -59,6 +62,13 @@ class Storage:
             f"is {self.size}; choose at least {MIN_STORAGE}, which WAL, a clone next to the old data and the "
             "reserve for a full disk need even without data",
         )
+        why = f"is {self.max_size}, less than storage.size ({self.size}); raise it, or remove it"
+        require(memory_bytes(self.largest) >= memory_bytes(self.size), "max_size", why)
+
+    @property
+    def largest(self) -> str:
+        """The largest size that a volume can have."""
+        return self.max_size or self.size
 
 
 @group

@@ -82,6 +82,7 @@ class ImagesDict(TypedDict, total=False):
 class StorageDict(TypedDict, total=False):
     class_name: str
     size: str | int | float
+    max_size: str | int | float
 
 
 class TimingDict(TypedDict, total=False):
@@ -219,6 +220,7 @@ class BackupDict(TypedDict, total=False):
     test_every_d: int
     path: str
     service: str
+    max_size: str | int | float
 
 
 class RestoreDict(TypedDict, total=False):

@@ -24,6 +24,7 @@ __all__ = [
     "IntRange",
     "LabelName",
     "Memory",
+    "MemoryOrNone",
     "Number",
     "ParameterValue",
     "SettingsError",
@@ -287,6 +288,9 @@ Annotation = Annotated[str, Strict(), BeforeValidator(_boolean_as_text)]
 Flag = Annotated[bool, Strict()]
 Number = Annotated[int, Strict()]
 Memory = Annotated[str, Text(QUANTITY, "a quantity such as 512Mi or 10Gi"), BeforeValidator(_memory)]
+MemoryOrNone = Annotated[
+    str, Text(QUANTITY, "a quantity such as 512Mi or 10Gi", optional=True), BeforeValidator(_memory)
+]
 Cpu = Annotated[str, Text(QUANTITY, "a quantity such as 250m or 2"), BeforeValidator(_cores)]
 CpuLimit = Annotated[
     str, Text(QUANTITY, "a quantity such as 250m or 2", optional=True), BeforeValidator(_cores)

@@ -11,7 +11,7 @@ from constructs import Construct
 from synth.constructs.metadata import platform_annotation, recommended_labels, selector
 from synth.settings import Settings
 
-__all__ = ["add_policy", "cluster_metadata", "rule"]
+__all__ = ["add_policy", "cluster_metadata", "rule", "same_except"]
 
 
 def rule(
@@ -25,6 +25,14 @@ def rule(
         operations=list(operations),
         resource_names=list(names) or None,
         scope="*",
+    )
+
+
+def same_except(new: str, old: str, keys: str) -> str:
+    """Return CEL that compares two maps without the keys in a CEL list."""
+    return (
+        f"{new}.all(key, key in {keys} || key in {old} && {new}[key] == {old}[key]) && "
+        f"{old}.all(key, key in {keys} || key in {new})"
     )
 
 

@@ -10,7 +10,7 @@ from cdk8s_plus_33 import k8s
 from constructs import Construct
 
 from synth.constructs.admission.immutable_settings import DATA_ANNOTATIONS
-from synth.constructs.admission.policy import add_policy, rule
+from synth.constructs.admission.policy import add_policy, rule, same_except
 from synth.constructs.admission.primary_last import LAST
 from synth.constructs.admission.rollout import AWAY
 from synth.constructs.rbac import INSTANCES, add_role
@@ -49,14 +49,6 @@ def add_unreachable_pods_policies(chart: Construct, settings: Settings) -> None:
     add_role(Construct(chart, "removal"), settings, NAME, [patch, record], account="postgres")
 
 
-def _same_except(new: str, old: str, keys: str) -> str:
-    """Return CEL that compares two maps without the keys in a CEL list."""
-    return (
-        f"{new}.all(key, key in {keys} || key in {old} && {new}[key] == {old}[key]) && "
-        f"{old}.all(key, key in {keys} || key in {new})"
-    )
-
-
 def _limit_the_agents(chart: Construct, settings: Settings) -> None:
     """Let the agents change their own annotations, and make the pooler and demo application pods unready."""
     variables = {
@@ -71,9 +63,9 @@ def _limit_the_agents(chart: Construct, settings: Settings) -> None:
     }
     checks = (
         "(variables.instance || variables.removable)",
-        _same_except("dyn(object.metadata)", "dyn(oldObject.metadata)", "['annotations', 'managedFields']"),
-        _same_except("variables.newAnnotations", "variables.oldAnnotations", "variables.annotations"),
-        _same_except("dyn(object.status)", "dyn(oldObject.status)", "['conditions']"),
+        same_except("dyn(object.metadata)", "dyn(oldObject.metadata)", "['annotations', 'managedFields']"),
+        same_except("variables.newAnnotations", "variables.oldAnnotations", "variables.annotations"),
+        same_except("dyn(object.status)", "dyn(oldObject.status)", "['conditions']"),
         "variables.newConditions.all(one, one in variables.oldConditions || "
         "variables.removable && one.type == 'Ready' && one.status == 'False')",
         "variables.oldConditions.all(one, variables.newConditions.exists(other, other.type == one.type))",
