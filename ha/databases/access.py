@@ -137,9 +137,14 @@ def _membership(item: Item, level: str, seen: Catalog) -> Iterator[Change]:
     if role is None or group not in seen.roles or item.name not in seen.databases:
         return
     spec = {"of": role.oid, "group": seen.roles[group].oid}
-    if seen.before(item) != spec:
-        grant = () if group in role.member_of else (Statement("GRANT {} TO {}", (group, item.part)),)
-        yield Change(item, spec, (*_revokes(item, seen, but=group), *grant))
+    if seen.before(item) == spec:
+        return
+    revokes = _revokes(item, seen, but=group)
+    if group not in role.member_of:
+        yield Change(item, spec, (*revokes, Statement("GRANT {} TO {}", (group, item.part))))
+    elif item in seen.applied:
+        # Without a record, or with one of the other level, the membership is an administrator's.
+        yield Change(item, None if revokes else spec, revokes)
 
 
 def _revokes(item: Item, seen: Catalog, but: str = "") -> tuple[Statement, ...]:

@@ -20,7 +20,7 @@ from ha.databases.access import GRANTS, access_changes, confined, unrecorded, wi
 from ha.databases.access_rules import Private
 from ha.databases.access_watch import AccessWatch
 from ha.databases.declared import Declared, DeclaredSource
-from ha.databases.deleted_roles import deleted_role_changes, left_behind
+from ha.databases.deleted_entries import deletions, left_behind
 from ha.databases.extensions import create_extension
 from ha.databases.object_grants import ObjectGrants, Wanted
 from ha.databases.pending_statements import (
@@ -72,7 +72,9 @@ SELECT (SELECT json_object_agg(rolname, json_build_array(oid::bigint, rolpasswor
                 AND '{ADOPT}=' || rolname = ANY (setconfig)), rolreplication))
         FROM pg_authid r),
        (SELECT json_object_agg(datname, json_build_array(oid::bigint, pg_get_userbyid(datdba),
-            coalesce(to_jsonb(d) ->> 'datlocale', datcollate), d.xmin::text))
+            coalesce(to_jsonb(d) ->> 'datlocale', datcollate), d.xmin::text,
+            ARRAY(SELECT pg_get_userbyid(grantee) FROM aclexplode(datacl)
+                WHERE privilege_type = 'CONNECT' AND grantee NOT IN (0, datdba))))
         FROM pg_database d),
        (SELECT json_agg(json_build_array(kind, name, part, object::bigint, said)) FROM kube_flask.applied)
 """
@@ -237,7 +239,7 @@ class Databases:
             ours, our_passwords, foreign = adoptable(declared, passwords, seen)
             allowed, not_opened = confined(ours, seen)
             steps = [*due(allowed, our_passwords, seen, restoring), *attribute_changes(ours, seen)]
-            steps += deleted_role_changes(declared, seen)
+            steps += deletions(declared, ours.databases, seen)
             access = access_changes(ours, seen, moving, self._watch.stale)
             steps += [step for step in access if _may_run(step, restoring)]
             self._settled = None if steps or restoring else (declared, passwords, seen, moving)
@@ -252,7 +254,7 @@ class Databases:
             for note in notes
             if Item(GRANTS, name) in seen.applied
         }
-        kept = leftovers(ours, seen) | left_behind(declared, seen)
+        kept = leftovers(ours, seen) | left_behind(declared, ours.databases, seen)
         self._problems.now(refused(ours, seen) | foreign | kept | not_opened | left_out | failures)
 
     def _restoring(self, missing: Collection[Item]) -> set[Item]:
@@ -326,23 +328,28 @@ class Databases:
             _run(session, Statement("ALTER ROLE {} PASSWORD {}", (name,), (verifier,)))
             log.info("the role %s now has the password of its Secret", name)
             spec = {"verifier": verifier}
-        for statement in step.statements:
-            if statement.database:
-                with closing(self._session(statement.database)) as there:
-                    if step.item.kind == "extension":
-                        create_extension(there, step.item.part)
-                    else:
-                        _run(there, statement)
-            else:
-                _run(session, statement)
-            log.info(
-                "%s, by the settings: %s",
-                step.item,
-                statement.text.format(*statement.names, *statement.texts),
-            )
+        # One query is one transaction. A right that outlived a crash without its record would never be revoked.
+        together = step.statements
+        if any(statement.database for statement in step.statements):
+            self._run_each(session, step)
+            together = ()
         values = {**step.item._asdict(), "is_of_role": step.item.is_of_role, "said": json.dumps(spec)}
         with session.cursor() as cursor:
-            cursor.execute(FORGET if spec is None else RECORD, values)
+            record = cursor.mogrify(FORGET if spec is None else RECORD, values)
+            cursor.execute(b"; ".join([*(cursor.mogrify(_composed(one)) for one in together), record]))
+        for one in step.statements:
+            log.info("%s, by the settings: %s", step.item, one.text.format(*one.names, *one.texts))
+
+    def _run_each(self, session: Session, step: Change) -> None:
+        for statement in step.statements:
+            if not statement.database:
+                _run(session, statement)
+                continue
+            with closing(self._session(statement.database)) as there:
+                if step.item.kind == "extension":
+                    create_extension(there, step.item.part)
+                else:
+                    _run(there, statement)
 
     def _session(self, database: str) -> Session:
         session = self._connect(database)
@@ -407,8 +414,12 @@ def _abandoned(session: Session, declared: Declared) -> dict[str, str]:
 
 def _run(session: Session, statement: Statement) -> None:
     with session.cursor() as cursor:
-        parts = *map(sql.Identifier, statement.names), *map(sql.Literal, statement.texts)
-        cursor.execute(sql.SQL(statement.text).format(*parts))
+        cursor.execute(_composed(statement))
+
+
+def _composed(statement: Statement) -> sql.Composed:
+    parts = *map(sql.Identifier, statement.names), *map(sql.Literal, statement.texts)
+    return sql.SQL(statement.text).format(*parts)
 
 
 def _why(step: Change, error: psycopg2.Error) -> str:

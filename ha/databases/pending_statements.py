@@ -1,7 +1,8 @@
 """Compute the SQL statements that reconcile the databases and roles with the settings.
 
 Only what has changed in the settings since it was last applied is altered, so manual changes made with SQL stay.
-Nothing is dropped, and objects that the settings do not name are left alone.
+Nothing is dropped, and objects that the settings do not name are left alone. A right that a role has before the
+settings give it is not recorded as the agent's, and so is never revoked.
 
 `todo` is the example application's database. Older releases created it before databases could be declared.
 """
@@ -19,6 +20,7 @@ from ha.databases.platform_passwords import fits_verifier, strengthened
 __all__ = [
     "BY_CODE_POINT",
     "CLOSE",
+    "REVOKE_CONNECT",
     "Catalog",
     "Change",
     "DatabaseFacts",
@@ -41,6 +43,7 @@ BY_CODE_POINT = CREATE_DATABASE + "LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF
 IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
 """Imports the system's collations, which the template databases may not have yet."""
 CLOSE = "REVOKE CONNECT ON DATABASE {} FROM PUBLIC"
+REVOKE_CONNECT = "REVOKE CONNECT ON DATABASE {} FROM {}"
 TODO = "todo"
 fits = lru_cache(maxsize=1024)(fits_verifier)
 """`fits_verifier` with a cache. The same passwords are checked every few seconds, and a check takes milliseconds."""
@@ -51,7 +54,7 @@ class Item(NamedTuple):
 
     The kinds for a role are `role`, `password`, `member` (of the group `part`) and `twin` (its sessions act as another
     role). The kinds for a database are `database`, `closed` (to PUBLIC), `user` (the role `part` may connect) and
-    `extension` (named `part`); access.py, role_attributes.py and deleted_roles.py have more.
+    `extension` (named `part`); access.py, role_attributes.py and deleted_entries.py have more.
     """
 
     kind: str
@@ -87,12 +90,16 @@ class RoleFacts:
 
 @dataclass(frozen=True)
 class DatabaseFacts:
-    """A database as it is in the catalog. `version` changes with each ALTER DATABASE, GRANT and REVOKE on it."""
+    """A database as it is in the catalog.
+
+    `version` changes with each ALTER DATABASE, GRANT and REVOKE on it. `grantees` have CONNECT, and do not own it.
+    """
 
     oid: int
     owner: str
     locale: str = LOCALE
     version: str = ""
+    grantees: Collection[str] = ()
 
 
 Spec = Mapping[str, Any]
@@ -192,16 +199,19 @@ def _plain(locale: str) -> str:
 
 def _role(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
     item, there = Item("role", name), seen.roles.get(name)
-    before, spec = seen.before(item), {"connections": role.connections, "replication": role.replication}
+    before = seen.before(item)
+    was = before or {"connections": 0, "replication": False}
+    is_restored = before is None and item in seen.applied
+    is_manual = there is not None and there.replicates and not (was["replication"] or is_restored)
+    spec = {"connections": role.connections, "replication": role.replication and not is_manual}
     spec |= {} if role.login else {"login": False}
     if spec == before:
         return
-    was = before or {"connections": 0, "replication": False}
     lacks_login = there is None or ((before is None or "login" in before) and not there.can_login)
     options = ["LOGIN" if role.login else "NOLOGIN"] if lacks_login else []
     if role.connections != was["connections"]:
         options.append(f"CONNECTION LIMIT {int(role.connections) or -1}")
-    if role.replication != was["replication"]:
+    if spec["replication"] != was["replication"]:
         options.append("REPLICATION" if role.replication else "NOREPLICATION")
     statement = Statement(f"{'ALTER' if there else 'CREATE'} ROLE {{}} {' '.join(options)}", (name,))
     yield Change(item, spec, (statement,) if options else ())
@@ -246,7 +256,9 @@ def memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Ite
             continue
         has = group in there.member_of
         grant = Statement("GRANT {} TO {}", (group, name))
-        yield Change(item, {"of": oid, "granted": not has}, () if has else (grant,))
+        # A dump that recreates a role also restores the memberships that the agent has granted.
+        was_granted = item in seen.applied and seen.applied[item][1]["granted"]
+        yield Change(item, {"of": oid, "granted": was_granted or not has}, () if has else (grant,))
     for item in _left("member", name, role.member_of, seen):
         before = seen.before(item)
         is_ours = before is not None and before["granted"] and item.part in there.member_of
@@ -276,7 +288,8 @@ def _database(name: str, database: Database, users: Collection[str], seen: Catal
         if there.owner != database.owner and not (name == TODO and before is None):
             statements.append(Statement("ALTER DATABASE {} OWNER TO {}", (name, database.owner)))
             # PostgreSQL transfers the old owner's privileges to the new one, so grant CONNECT again.
-            statements += [_grant_connect(name, user) for user in users if user in seen.roles]
+            recorded = (user for user in users if Item("user", name, user) in seen.applied)
+            statements += [_grant_connect(name, user) for user in recorded if user in seen.roles]
         yield Change(item, spec, tuple(statements))
 
 
@@ -293,12 +306,12 @@ def _users(name: str, users: Collection[str], seen: Catalog) -> Iterator[Change]
         return
     for user in users:
         item, oid = Item("user", name, user), seen.oid(Item("role", user))
-        if oid is not None and seen.before(item) != {"of": oid}:
+        is_manual = item not in seen.applied and user in seen.databases[name].grantees
+        if oid is not None and not is_manual and seen.before(item) != {"of": oid}:
             yield Change(item, {"of": oid}, (_grant_connect(name, user),))
     for item in _left("user", name, users, seen):
         takes = item.part in seen.roles and item.part != seen.databases[name].owner
-        revoke = Statement("REVOKE CONNECT ON DATABASE {} FROM {}", (name, item.part))
-        yield Change(item, None, (revoke,) if takes else ())
+        yield Change(item, None, (Statement(REVOKE_CONNECT, (name, item.part)),) if takes else ())
     closed = Item("closed", name)
     if name != TODO and seen.before(closed) is None:
         yield Change(closed, {}, (Statement(CLOSE, (name,)),))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
+from ha.databases.access import group_name
 from ha.databases.declared import Declared
 from ha.databases.pending_statements import CLOSE, Catalog, Change, Item, Statement
 
@@ -34,7 +35,7 @@ def adoptable(
         for name in roles
     } | {
         f"foreign database {name}": f"database {name}: it belongs to {seen.databases[name].owner}, which may have "
-        "created it, so its settings are not applied; drop it, or review it and run as postgres: "
+        "created it, so its settings are not applied; review it, and run as postgres: "
         f'ALTER DATABASE "{name}" OWNER TO "{declared.databases[name].owner}"'
         for name in databases
     }
@@ -49,7 +50,9 @@ def adoptable(
                 role,
                 member_of=tuple(group for group in role.member_of if group not in roles),
                 access={
-                    database: level for database, level in role.access.items() if database not in databases
+                    database: level
+                    for database, level in role.access.items()
+                    if database not in databases or _has_access(name, database, level, seen)
                 },
             )
             for name, role in declared.roles.items()
@@ -59,6 +62,11 @@ def adoptable(
     # With its password, a new application would store its data in the other role's database.
     misled = {name for name, role in declared.roles.items() if databases.intersection(role.databases[:1])}
     return allowed, {name: one for name, one in passwords.items() if name not in misled}, messages
+
+
+def _has_access(role: str, database: str, level: str, seen: Catalog) -> bool:
+    """A role keeps the access that it has, because an administrator may have given the database to another owner."""
+    return role in seen.roles and group_name(database, level) in seen.roles[role].member_of
 
 
 def _foreign_roles(declared: Declared, seen: Catalog) -> set[str]:
@@ -93,16 +101,18 @@ def attribute_changes(declared: Declared, seen: Catalog) -> Iterator[Change]:
         for attribute in ATTRIBUTES if name in seen.roles else ():
             item = Item(ATTRIBUTE, name, attribute)
             before, is_wanted = seen.before(item), attribute in role.attributes
-            if is_wanted and before is None:
+            is_manual = before == OFF and attribute in seen.roles[name].attributes
+            if is_wanted and item not in seen.applied:
                 # The record comes first, because it is what keeps the role's creations from being adopted.
                 yield Change(item, OFF)
-            elif is_wanted and before == OFF:
+            elif is_wanted and before != ON and not is_manual:
                 yield Change(item, ON, (Statement(f"ALTER ROLE {{}} {attribute}", (name,)),))
         yield from withdrawals(name, role.attributes, declared, seen)
     creators = _with_created(_entitled(CREATEDB, declared), seen)
     for name, there in seen.databases.items():
         item = Item(CREATED, name)
-        if there.owner in creators and name not in declared.databases and seen.before(item) is None:
+        is_closed = seen.before(item) is not None or seen.before(Item("closed", name)) is not None
+        if there.owner in creators and name not in declared.databases and not is_closed:
             yield Change(item, {}, (Statement(CLOSE, (name,)),))
     for item in seen.applied:
         if item.kind == CREATED and item.name not in seen.databases:

@@ -91,3 +91,53 @@ def test_what_an_earlier_release_left_behind_is_reported_with_a_command_that_wor
     world.query(world.warnings.partition("run as postgres: ")[2])
     world.follow()
     assert (world.query(RIGHTS), world.warnings) == ([(False, False, False, 7, ["pg_checkpoint"])], "")
+    world.follow(declared(readers=READERS, report=REPORT))
+    assert world.query(RIGHTS) == before
+
+
+@pytest.mark.parametrize("is_earlier_release", [False, True])
+def test_a_deleted_database_is_closed_to_the_roles_that_named_it(world, is_earlier_release):
+    world.follow(declared(["hr"], hr=HR, report=Role("db-report", databases=("hr",))))
+    if is_earlier_release:
+        world.query("DELETE FROM kube_flask.applied WHERE kind = 'listed'", "repmgr")
+    world.follow(declared(report=Role("db-report", databases=("team",))))
+    if is_earlier_release:
+        assert world.lets_in("report", "report", "hr") == "yes"
+        world.query(world.warnings.partition("run as postgres: ")[2])
+        world.follow()
+    assert DENIED in world.lets_in("report", "report", "hr")
+    assert (world.lets_in("hr", "hr", "hr"), world.warnings) == ("yes", "")
+
+
+def test_the_rights_that_a_role_had_before_its_entry_stay(world):
+    world.follow(declared(readers=READERS))
+    world.query(
+        'CREATE ROLE report CREATEDB REPLICATION CONNECTION LIMIT 7 IN ROLE "kube_flask.read.team";'
+        "ALTER ROLE report SET kube_flask.adopt = 'report'; GRANT CONNECT ON DATABASE team TO report"
+    )
+    before = world.query(RIGHTS)
+    world.follow(declared(readers=READERS, report=replace(REPORT, access={"team": "read"})))
+    assert world.query(RIGHTS) != before
+    world.follow(declared(readers=READERS))
+    assert (world.query(RIGHTS), world.lets_in("report", "report", "team")) == (before, "yes")
+
+
+def test_a_right_is_not_granted_without_its_record(world):
+    world.follow(declared(report=Role("db-report")))
+    world.query("ALTER TABLE kube_flask.applied ADD CHECK (kind <> 'member')", "repmgr")
+    world.follow(declared(report=Role("db-report", member_of=("pg_monitor",))))
+    assert "violates check constraint" in world.warnings
+    assert world.query(RIGHTS) == [(False, False, False, -1, [])]
+
+
+def test_access_outlasts_a_manual_change_of_the_owner_and_can_still_be_removed(world):
+    report = Role("db-report", databases=("hr",), access={"hr": "write"})
+    world.follow(declared(["hr"], hr=HR, report=report))
+    world.run("CREATE TABLE t ()", user="hr", dbname="hr")
+    world.query("CREATE ROLE migrator IN ROLE hr; ALTER DATABASE hr OWNER TO migrator")
+    world.follow()
+    assert world.run("DELETE FROM t", user="report", dbname="hr") == ""
+    assert ("belongs to migrator" in world.warnings, "drop" in world.warnings) == (True, False)
+    world.follow(declared(["hr"], hr=HR, report=Role("db-report")))
+    assert world.query(RIGHTS) == [(False, False, False, -1, [])]
+    assert DENIED in world.lets_in("report", "report", "hr")
