@@ -7,7 +7,7 @@ from typing import Any
 from rich.console import Console
 
 from cluster.kubectl import Kubectl, KubectlError
-from cluster.operations import inventory, remote_clients
+from cluster.operations import inventory, remote_clients, unused_objects
 from cluster.operations.diagnosis import KINDS, Problem, diagnose
 from cluster.operations.held_rollout import held_rollouts
 from cluster.operations.installation import STATEFUL_SET, Installation
@@ -49,15 +49,16 @@ def show(installation: Installation, shell: Shell, console: Console) -> int:
 
 
 def problems(installation: Installation, shell: Shell) -> list[Problem]:
-    """Return held rollouts, missing objects, unprotected clients, and why pods do not start. Raises StepFailed."""
+    """Return held rollouts, missing and unused objects, unprotected clients and failed starts. Raises StepFailed."""
     kubectl = installation.kubectl(shell, log_output=False)
     with as_step_failure(installation.cluster):
         absent = inventory.check(installation, kubectl)
+        unused = unused_objects.check(installation, kubectl)
         instances = kubectl.get("statefulsets,pods", installation.selector(STATEFUL_SET))["items"]
     held = held_rollouts(instances, installation.kubectl_command)
     remote = remote_clients.check(installation, kubectl)
     # The command that corrects a failed start comes last, where the user looks for it.
-    return [*held, *absent, *remote, *start_problems(installation, shell)]
+    return [*unused, *held, *absent, *remote, *start_problems(installation, shell)]
 
 
 def start_problems(installation: Installation, shell: Shell) -> list[Problem]:
