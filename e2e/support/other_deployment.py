@@ -49,10 +49,10 @@ class OtherDeployment:
         every = [f"namespace={self.namespace}", f"name={self.name}", version, *tags, *sets]
         return [*SMALL, *(f"--set={one}" for one in every), f"--out={self.folder / self.out}"]
 
-    def synth(self, *sets: str, options: Sequence[str] = ()) -> None:
-        """Write the manifests."""
+    def synth(self, *sets: str, options: Sequence[str] = (), root: Path | None = None) -> None:
+        """Write the manifests. root: the sources of another release, whose synth then runs."""
         done = self._run(
-            sys.executable, "-m", "synth", *options, *self._options(sets), cwd=self.settings.root
+            sys.executable, "-m", "synth", *options, *self._options(sets), cwd=root or self.settings.root
         )
         assert done.returncode == 0, done.stderr
 
@@ -72,6 +72,10 @@ class OtherDeployment:
     def rotate(self, *options: str) -> subprocess.CompletedProcess[str]:
         """Run `kube-flask rotate`."""
         return self._kube_flask("rotate", *options, f"--namespace={self.namespace}", f"--name={self.name}")
+
+    def restore_test(self) -> subprocess.CompletedProcess[str]:
+        """Run `kube-flask restore --test`."""
+        return self._kube_flask("restore", "--test", f"--namespace={self.namespace}", f"--name={self.name}")
 
     def _kube_flask(self, *words: str) -> subprocess.CompletedProcess[str]:
         cluster = f"--kubeconfig={self.settings.kubeconfig}", f"--context={self.settings.context}"

@@ -28,6 +28,8 @@ __all__ = [
     "SECOND",
     "THIRD",
     "git",
+    "images_of",
+    "load_release",
     "manifests_of",
     "manifests_with",
     "sources_of",
@@ -94,6 +96,15 @@ def sources_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Settin
     return replace(settings, root=tree, cache=place, major=DEFAULT, synth=())
 
 
+def load_release(shell: Shell, settings: Settings, commit: str = COMMIT) -> Settings:
+    """Build a release's images, load them onto the nodes, and return settings for its sources. Raises StepFailed."""
+    release = sources_of(shell, settings, commit)
+    references = images_of(release, commit)
+    builder.build(shell, release, sources.choose(settings), references)
+    load_images.load(shell, settings, list(references.values()))
+    return release
+
+
 def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path:
     """Build a release's images, load them onto the nodes, and return the folder of its manifests.
 
@@ -101,10 +112,8 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
         StepFailed: git, an image build, an image load or the release's synth failed.
 
     """
-    release = sources_of(shell, settings, commit)
+    release = load_release(shell, settings, commit)
     references = images_of(release, commit)
-    builder.build(shell, release, sources.choose(settings), references)
-    load_images.load(shell, settings, list(references.values()))
     sets = [f"images.tag.{image}={reference.partition(':')[2]}" for image, reference in references.items()]
     manifests.generate(shell, release, settings.preset, [*sets, *AS_IN_PRODUCTION])
     return manifests.folder(release)
