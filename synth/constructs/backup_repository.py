@@ -68,6 +68,7 @@ def add_backup_repository(chart: Construct, settings: Settings) -> None:
         ],
         pods=settings.postgres.pods,
         service_account=NAME if settings.backup.max_size else None,
+        may_have_had_account=True,
     )
     if settings.backup.max_size:
         _add_service_account(Construct(chart, "store-growth"), settings)

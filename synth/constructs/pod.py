@@ -63,6 +63,7 @@ def pod_spec(
     grace_s: int | None = None,
     restart_policy: str | None = None,
     service_account: str | None = None,
+    may_have_had_account: bool = False,
     init_container: k8s.Container | None = None,
     pods: Pods,
     sysctls: Mapping[str, str] | None = None,
@@ -74,7 +75,11 @@ def pod_spec(
     Only a pod with its own ServiceAccount gets an API token. Service links are disabled, because the Service `postgres`
     would put POSTGRES_PORT=tcp://... into every container's environment. A stateless pod is replaced sooner when its
     node fails.
+
+    may_have_had_account: name the account `default` explicitly. If serviceAccountName is merely removed, the API server
+    restores it from its deprecated alias, and no pod can be created once that account is deleted.
     """
+    default = "default" if may_have_had_account else None
     tolerations = [*map(_toleration, pods.tolerations), *(_short_tolerations(pods) if is_stateless else ())]
     pull = settings.images.pull_secret
     return k8s.PodSpec(
@@ -84,7 +89,7 @@ def pod_spec(
         affinity=affinity,
         topology_spread_constraints=list(spread) if spread else None,
         automount_service_account_token=service_account is not None,
-        service_account_name=service_account and settings.named(service_account),
+        service_account_name=settings.named(service_account) if service_account else default,
         enable_service_links=False,
         dns_config=DNS_CONFIG,
         host_aliases=list(host_aliases) or None,

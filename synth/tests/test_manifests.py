@@ -385,7 +385,7 @@ JOBS = ("create-secret", "certificates")
 
 
 def test_each_service_account_is_limited_to_named_resources(platform: Platform) -> None:
-    accounts = {pod.spec.get("serviceAccountName") for pod in platform.pods} - {None}
+    accounts = {pod.spec.get("serviceAccountName") for pod in platform.pods} - {None, "default"}
     assert accounts == names(platform, "ServiceAccount") == {*JOBS, "postgres", "pgpool"}
     own = [role for role in platform.settings.logins if role.name != "todo"]
     for account in accounts:

@@ -58,6 +58,11 @@ def test_growth_adds_rights_and_policies_and_changes_no_instance(tmp_path: Path)
     assert "volume-growth" not in "".join(fixed.files.values())
     assert "growth.json" not in fixed.one("ConfigMap", "shop-ha")["data"]
 
+    # An apply cannot remove serviceAccountName, so removing backup.max_size must replace it.
+    pods = (one.one("StatefulSet", "shop-backup")["spec"]["template"]["spec"] for one in (fixed, growing))
+    accounts = [(one["serviceAccountName"], one["automountServiceAccountToken"]) for one in pods]
+    assert accounts == [("default", False), ("shop-backup", True)]
+
     files = growing.one("ConfigMap", "shop-ha")["data"]
     assert files["ha.json"] == fixed.one("ConfigMap", "shop-ha")["data"]["ha.json"]
     assert [one["max_bytes"] >> 40 for one in json.loads(files["growth.json"]).values()] == [1, 2]
