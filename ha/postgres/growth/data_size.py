@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ha.postgres.data_directory import Volume
-from ha.postgres.tablespaces import tablespaces_of
+from ha.postgres.tablespaces import is_inside, tablespaces_of
 
 __all__ = ["data_size"]
 
@@ -19,7 +19,11 @@ TRANSIENT = re.compile(r"pg_wal|pg_replslot|pgsql_tmp|t[0-9]+_[0-9]+([._].*)?")
 def data_size(volume: Volume) -> int:
     """Return the bytes of the data. A clone or a restore replaces the data, so only the larger copy counts."""
     copies = (volume.pgdata, volume.incoming, volume.site_copy)
-    return max(sum(map(_bytes_below, (data, *tablespaces_of(data)))) for data in copies)
+    return max(sum(map(_bytes_below, _folders(data))) for data in copies)
+
+
+def _folders(data: Path) -> list[Path]:
+    return [data, *(one for one in tablespaces_of(data) if not is_inside(one, data))]
 
 
 def _bytes_below(folder: Path | str) -> int:

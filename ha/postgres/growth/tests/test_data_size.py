@@ -46,3 +46,9 @@ def test_the_data_counts_with_its_tablespaces(tmp_path: Path, data: str) -> None
         write(tmp_path, f"{data}/base/5/16384.1", "space/PG_17/5/9", "space/PG_17/pgsql_tmp/pgsql_tmp1.0")
         == 2
     )
+
+
+def test_a_tablespace_inside_the_data_directory_counts_once(tmp_path: Path) -> None:
+    (tmp_path / "pgdata" / "pg_tblspc").mkdir(parents=True)
+    (tmp_path / "pgdata" / "pg_tblspc" / "7").symlink_to(tmp_path / "pgdata" / "inner")
+    assert write(tmp_path, "pgdata/inner/PG_17/5/9") == 1
