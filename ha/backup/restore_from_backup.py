@@ -27,6 +27,7 @@ from ha.backup.pgbackrest import failed
 from ha.backup.recovered_server import Connect, recovered_server
 from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.backup.replayed_tablespaces import ReplayedTablespaces, remove_stale_links
+from ha.backup.restore_growth import SPARE, grow_if_short, wait_for_space
 from ha.backup.succession import CURRENT, NONE, current, installation_of, newer_data_warning
 from ha.backup.wal_prefetch import WalPrefetch
 from ha.base.atomic_file import sync_folder
@@ -222,6 +223,8 @@ class Restoring:
         # Read this first, so that a failed request does not waste a restore of hours.
         histories, read_at = tool.histories() if self._installation else [], time.time()
         owners = self._restore_one_of(chosen, stanza, spans, wanted, timeline)
+        # The other instances match this volume. Without space for their clones, the primary could commit nothing.
+        grow_if_short(self._volume, self._beat)
         former = self._volume.root / REPLACED
         if self._installation:
             replaced = former.read_text() if former.exists() else ""
@@ -301,7 +304,8 @@ class Restoring:
         space = volume.disk_space()
         if space is not None and backup.size > space.free:
             needed, free = backup.size // MB, space.free // MB
-            raise Unreachable(f"{backup.label} needs {needed} MB, and this volume has {free} MB: enlarge it")
+            remedy = "it is growing" if volume.request_free_space(int(SPARE * backup.size)) else "enlarge it"
+            raise Unreachable(f"{backup.label} needs {needed} MB, and this volume has {free} MB: {remedy}")
         log.info("decision restore %s of %s", backup.label, stanza.lineage)
         volume.incoming.mkdir(mode=0o700)
         command = self.tool.restore(stanza.lineage, backup.label, volume.incoming)
@@ -323,6 +327,8 @@ class Restoring:
                 try:
                     owners = self._finish(stanza, wanted, timeline)
                 except CommandFailed as error:
+                    if wait_for_space(self._volume, self._beat, self._unwanted):
+                        continue
                     # The source may have raised limits such as max_connections after the backup. The replay has written
                     # the new values to pg_control, so retry with those.
                     before, limits = limits, widest(limits, standby_floor(data))

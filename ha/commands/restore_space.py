@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from ha.backup.restore_growth import RESIZE_S, SPARE
 from ha.base.settings import Settings
 from ha.commands.interrupts import say
 from ha.commands.restore_steps import affected_instances, send_step, set_aside_on
@@ -15,9 +16,7 @@ from ha.postgres.growth.report import obstacles, reports_of
 __all__ = ["enlarge", "planned_size", "size_for"]
 
 GB = 1 << 30
-SPARE = 1.25
-"""The restored data gets a quarter more than its backup, for the WAL that is replayed."""
-RESIZE_S, POLL_S = 600.0, 5.0
+POLL_S = 5.0
 Nodes = Sequence[Mapping[str, Any]]
 
 
@@ -47,11 +46,19 @@ def planned_size(settings: Settings, needed: int, nodes: Nodes) -> int:
 
 def enlarge(settings: Settings, size: int, needed: int) -> str:
     """Enlarge the volumes until each has `needed` bytes free. Return an error message, or ""."""
-    nodes, deadline = affected_instances(settings), time.monotonic() + RESIZE_S
+    nodes = affected_instances(settings)
     instances = [settings.member(node["name"]) for node in nodes]
     if failures := send_step(settings, instances, {"step": "grow", "bytes": size}):
         return f"the volumes cannot be enlarged: {'; '.join(failures)}"
     say(f"enlarging the volumes to {quantity(size)}; the instances keep running meanwhile")
+    try:
+        return _wait(settings, needed, nodes)
+    except KeyboardInterrupt:
+        return f"no data was changed, but the volumes still grow to {quantity(size)}"
+
+
+def _wait(settings: Settings, needed: int, nodes: Nodes) -> str:
+    deadline = time.monotonic() + RESIZE_S
     while short := _short(needed, nodes) or [node for node in nodes if "error" in node]:
         if found := obstacles(reports_of(short)):
             return found[0]

@@ -82,6 +82,7 @@ class Instance:
             others=lambda: [f"data-{one.name}" for one in self.wanted().peers],
         )
         self.volume.expect_data = self.grower.expect_data
+        self.volume.request_free_space = self.grower.request_free_space
         self.server = server(settings, self.volume, self.heartbeat.beat)
         secrets = RoleSecrets(self.declared.api, settings.secrets)
         self.databases = Databases(self.declared, secrets, self.server.connect)

@@ -118,6 +118,8 @@ class Volume:
         self.reserve = Reserve(root / "reserve")
         self.expect_data: Callable[[int], None] = lambda _size: None
         """Announces the size of a backup that is to be restored, so that the volume can grow. The agent sets it."""
+        self.request_free_space: Callable[[int], bool] = lambda _free: False
+        """Requests free bytes for a running restore, and returns whether the volume can grow. The agent sets it."""
         self._record = root / "node.json"
         self._file = AtomicFile(self._record)
         self._known: VolumeRecord | None = None

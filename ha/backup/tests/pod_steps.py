@@ -2,6 +2,7 @@
 
 import os
 import sys
+import threading
 from contextlib import closing
 from dataclasses import replace
 
@@ -85,6 +86,22 @@ def set_aside():
 
 def restore_to_the_point():
     Restoring(SETTINGS, VOLUME, lambda: None, lambda: None).run(RecoveryTarget(LINEAGE, "point"))
+
+
+def restore_on_a_growing_volume():
+    """Restore to the point. The volume grows by deleting the file `ballast`, and each copy is noted in /tmp/copies."""
+
+    def grow(_free):
+        threading.Timer(1, (VOLUME.root / "ballast").unlink).start()
+        return True
+
+    def copy(*given):
+        with open("/tmp/copies", "a") as file:
+            print("copy", file=file)
+        return original(*given)
+
+    original, PgBackRest.restore, VOLUME.request_free_space = PgBackRest.restore, copy, grow
+    restore_to_the_point()
 
 
 def replay_a_backup():

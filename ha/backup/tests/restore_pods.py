@@ -49,7 +49,7 @@ def _docker(*arguments):
 
 
 @contextmanager
-def pod(folder, name, *more_mounts):
+def pod(folder, name, *more_mounts, size="50%"):
     """Run a container without a network. Those with the same `folder` have the same settings and repository."""
     backup = asdict(backup_settings("volume", host="unused", bucket="unused", region="unused"))
     alone = {**RAW, "members": RAW["members"][:1], "sync_standbys": 0, "backup": backup}
@@ -64,7 +64,7 @@ def pod(folder, name, *more_mounts):
     (folder / "repository").chmod(0o777)
     options = [
         *("--detach", "--rm", "--read-only", "--network=none", "--init", "--entrypoint=sleep"),
-        *(f"--tmpfs={path}:uid=999,gid=999" for path in (*WRITABLE, *more_mounts)),
+        *(f"--tmpfs={path}:uid=999,gid=999,size={size}" for path in (*WRITABLE, *more_mounts)),
         f"--volume={Path(__file__).parents[2]}:/opt/kube-flask/src/ha:ro",
         f"--volume={folder}:/etc/kube-flask",
         "--env=PGBACKREST_REPO1_TYPE=posix",

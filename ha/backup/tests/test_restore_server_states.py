@@ -182,6 +182,23 @@ def test_a_replay_takes_most_segments_from_the_prefetch(folder):
         assert b"prefetched" not in scratch.run("ls", "pgdata/pg_wal")
 
 
+def test_a_replay_that_fills_the_volume_continues_to_its_target_once_that_has_grown(folder):
+    with pod(folder, "postgres-0") as live, pod(folder, "scratch", size="600m") as scratch:
+        live.steps("create", "back_up")
+        live.psql(
+            # Each row takes a page, so that 120 MB of data need little WAL.
+            "CREATE TABLE t WITH (fillfactor = 10) AS SELECT repeat('x', 500) FROM generate_series(1, 15000);"
+            "SELECT pg_create_restore_point('point'); INSERT INTO t VALUES ('too late');"
+        )
+        live.steps("archive")
+        scratch.run("fallocate", "--length=450M", "ballast")
+        with pytest.raises(RuntimeError, match="No space left"):
+            scratch.steps("restore_to_the_point")
+        scratch.steps("restore_on_a_growing_volume", "start")
+        assert scratch.psql("SELECT count(*) FROM t") == ["15000"]
+        assert scratch.run("cat", "/tmp/copies") == b"copy\n"
+
+
 def test_a_new_tablespace_outside_the_scratch_pods_volumes_is_named_with_the_remedy(folder):
     with pod(folder, "postgres-0", "/mnt/fast") as live, pod(folder, "scratch") as scratch:
         live.steps("create", "back_up")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -57,3 +58,10 @@ def test_the_command_waits_for_the_space(monkeypatch: pytest.MonkeyPatch, later:
     monkeypatch.setattr(restore_space, "POLL_S", 0.001)
     monkeypatch.setattr(restore_space, "RESIZE_S", 0.2)
     assert enlarge(parse(), 135 * GB, 60 * GB).partition(" in ")[0] == error
+
+
+def test_an_interrupt_says_that_the_volumes_grow(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(restore_space, "affected_instances", Mock(side_effect=[[node()], KeyboardInterrupt]))
+    monkeypatch.setattr(restore_space, "send_step", lambda *_: [])
+    monkeypatch.setattr(restore_space, "POLL_S", 0.001)
+    assert enlarge(parse(), 135 * GB, 60 * GB).endswith("the volumes still grow to 135Gi")

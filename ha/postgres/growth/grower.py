@@ -68,8 +68,22 @@ class Grower:
         return self._report if self.is_on() else None
 
     def request(self, size: int) -> None:
-        """Have the next poll enlarge the claim to `size` for a restore."""
-        self._for_restore = size, time.monotonic() + RESTORE_S
+        """Have the next poll enlarge the claim to at least `size` for a restore."""
+        self._for_restore = max(size, self._requested), time.monotonic() + RESTORE_S
+
+    @property
+    def _requested(self) -> int:
+        size, until = self._for_restore
+        return size if time.monotonic() < until else 0
+
+    def request_free_space(self, free: int) -> bool:
+        """Have the volume grow until `free` bytes are free for a restore. Return whether it can. Raises OSError."""
+        policy, report = self._policy(), self._report
+        if not policy or not report or report["obstacle"] or report["bytes"] >= policy.max_bytes:
+            return False
+        if (missing := free - disk_space_of(self._folder).free) > 0:
+            self.request(report["bytes"] + max(missing, policy.min_step_bytes))
+        return True
 
     def expect_data(self, size: int) -> None:
         """Have the volume grow if restored data of this size would fill it beyond the threshold."""
@@ -90,9 +104,7 @@ class Grower:
             raise
         # Measure after reading the claim. The old size of a file system that has just grown could cause another step.
         usage = self._usage(policy)
-        size, until = self._for_restore
-        for_restore = size if time.monotonic() < until else 0
-        decision = decide(policy, claim, usage, others=self._largest_other(), for_restore=for_restore)
+        decision = decide(policy, claim, usage, others=self._largest_other(), for_restore=self._requested)
         self._carry_out(policy, claim, decision)
         is_resizing = decision.state is State.RESIZING
         self._resizing_since, resizing_s = _held(self._resizing_since, holds=is_resizing)

@@ -154,3 +154,26 @@ def test_the_primary_passes_on_the_report_of_the_backup_volume(world: World) -> 
     world.run(10)
     space = parsed(described(DiskSpace(1, 2), world.grower.report))
     assert report.reports_of([{"backup": {"space": space}}, {"backup": {"space": None}}, {}]) == world.reports
+
+
+@pytest.mark.parametrize(("free", "size"), [(31, "130Gi"), (2, "110Gi"), (1, "100Gi")])
+def test_a_running_restore_gets_free_space_beside_set_aside_data(world: World, free: int, size: str) -> None:
+    world.used, world.data = 99, 50
+    assert world.run(600) == "100Gi"
+    assert world.grower.request_free_space(free * GB)
+    assert world.run(10) == size
+
+
+def test_a_smaller_request_does_not_replace_a_larger_one(world: World) -> None:
+    world.run(10)
+    world.grower.expect_data(195 * GB)
+    assert world.grower.request_free_space(240 * GB)
+    assert world.run(10) == "300Gi"
+
+
+@pytest.mark.parametrize("why", ["off", "ceiling", "refused"])
+def test_a_restore_learns_that_no_space_will_come(world: World, why: str) -> None:
+    world.error = ApiError("PATCH: quota", answered=True, status=403) if why == "refused" else None
+    world.run(10)
+    world.policy = {"off": {}, "ceiling": world.policy | {"max_bytes": 100 * GB}}.get(why, world.policy)
+    assert not world.grower.request_free_space(200 * GB)
