@@ -33,7 +33,7 @@ from cluster.storage_class.decisions import (
     refusal,
 )
 from cluster.storage_class.observe import READERS, claim_name, in_pod, observe, used_bytes
-from cluster.storage_class.trial import Trial, volumes_of
+from cluster.storage_class.trial import Group, Trial, volumes_of
 from cluster.volumes import Template, number, template_of
 
 __all__ = ["run"]
@@ -124,7 +124,9 @@ class Move:
 
     def _final_template(self, one: StatefulSet, found: Any) -> Template:
         """Return the template that the user's new settings generate."""
-        template = template_of(found)
+        # An interrupted run may have given a new size to the voting instances only.
+        sized = replace(one, component=STATEFUL_SET).live_or_saved() if one.component == READERS else found
+        template = template_of(sized)
         size = self.size if one.component != BACKUP else None
         return Template(size or template.configured_size or template.size, self.storage_class)
 
@@ -133,7 +135,9 @@ class Move:
         final = self._final_template(one, found)
         if one.component == BACKUP or not any(each.must_move(self.storage_class) for each in now.instances):
             return replace(template_of(found), storage_class=self.storage_class)
-        size = needed_size(final.size, now.instances, is_voting=one.component == STATEFUL_SET)
+        size = needed_size(
+            final.size, now.instances, self.storage_class, is_voting=one.component == STATEFUL_SET
+        )
         size = max(size, template_of(found).size, key=number)
         return Template(size, self.storage_class, final.size if size != final.size else "")
 
@@ -174,7 +178,7 @@ class Move:
                     f"{claim_name(one.name)} has this class already, but only {one.size}",
                     f"leave out the size, and afterwards run kube-flask grow {self.size}",
                 )
-        size = needed_size(self.size or configured, now.instances, is_voting=True)
+        size = needed_size(self.size or configured, now.instances, self.storage_class, is_voting=True)
         left = [one for one in now.voting if one.must_move(self.storage_class) and one.pod == "ready"]
         source = max(left, key=lambda one: one.is_primary, default=None)
         if source and (used := used_bytes(self._kubectl, source.name)) > MAX_FILL * float(number(size)):
@@ -185,14 +189,16 @@ class Move:
 
     def try_class(self) -> str:
         """Bind a trial volume for each instance that has yet to move."""
-        trial, now, total = Trial(self.installation, self._kubectl, self.shell), self._observe(), 0
+        trial, now, groups = Trial(self.installation, self._kubectl, self.shell), self._observe(), []
         trial.remove()
         for one, found in self._stateful_sets():
             own = (each for each in now.instances if each.name.rpartition("-")[0] == one.name)
             if count := sum(each.must_move(self.storage_class) for each in own):
-                trial.run(found, self._moving_template(one, found, now), count)
-                total += count
-        return f"{total} trial volumes were bound and written" if total else "no new volume is needed"
+                groups.append(Group(found, self._moving_template(one, found, now), count))
+        if not groups:
+            return "no new volume is needed"
+        trial.run(groups)
+        return f"{sum(one.replicas for one in groups)} trial volumes were bound and written"
 
     def update_templates(self) -> str:
         """Give every StatefulSet the class. That of the backup repository keeps its claim."""
@@ -300,7 +306,7 @@ class Move:
             f"\n    storage: {{class_name: {self.storage_class}, size: {size}}}"
             + ceiling_advice(self.installation, self._kubectl, size),
         ]
-        found = volumes_of(self._kubectl, claim_name(self.installation.named(f"{STATEFUL_SET}-"))) or ()
+        found = volumes_of(self._kubectl, *map(self.installation.named, (STATEFUL_SET, READERS))) or ()
         retained = [
             one["metadata"]["name"]
             for one in found

@@ -31,6 +31,7 @@ class Instance:
     storage_class: str = ""
     size: str = "0"
     """The larger of the claim's request and its capacity."""
+    requested: str = "0"
     pod: Literal["missing", "unscheduled", "unready", "outdated", "ready", "terminating"] = "ready"
     """`outdated` is ready, but a rollout is about to replace it."""
     status: Status = field(default_factory=dict)
@@ -38,6 +39,8 @@ class Instance:
     """The data directories that are set aside on the volume; None if that is unknown."""
     slots: frozenset[str] | None = frozenset()
     """The usable logical replication slots with `failover`; None if they are unknown."""
+    own_slots: tuple[str, ...] = ()
+    """The usable logical replication slots without `failover`, of which no other instance gets a copy."""
     claim_metadata: Mapping[str, Any] = field(default_factory=dict)
     pod_uid: str = ""
 
@@ -80,9 +83,16 @@ class Action:
     why: str = ""
 
 
-def needed_size(configured: str, instances: Sequence[Instance], *, is_voting: bool) -> str:
-    """Return the size of a new claim. A read replica's larger volume does not enlarge those of voting instances."""
-    return max([configured, *(one.size for one in instances if one.is_voting or not is_voting)], key=number)
+def needed_size(
+    configured: str, instances: Sequence[Instance], storage_class: str, *, is_voting: bool
+) -> str:
+    """Return the size of a new claim. A read replica's larger volume does not enlarge those of voting instances.
+
+    A moved claim counts with its request. It may have got a larger static volume than those that are left.
+    """
+    counted = (one for one in instances if one.is_voting or not is_voting)
+    sizes = (one.size if one.must_move(storage_class) else one.requested for one in counted)
+    return max([configured, *sizes], key=number)
 
 
 def refusal(now: Observation, storage_class: str, *, has_begun: bool) -> str | None:
@@ -94,8 +104,8 @@ def refusal(now: Observation, storage_class: str, *, has_begun: bool) -> str | N
     if all((one.status.get("site") or {}).get("role") == "standby" for one in now.voting):
         return "a standby site has no primary to clone: switch to it first, with kube-flask site switch"
     for one in now.instances:
-        if one.must_move(storage_class) and one.set_aside:
-            return _has_set_aside(one)
+        if one.must_move(storage_class) and (why := _only_here(one)):
+            return why
     # A claim that gets no volume makes the cluster unhealthy, and another class may be the remedy.
     if has_begun or any(one.claim == "unbound" for one in now.instances):
         return None
@@ -129,8 +139,10 @@ def _obstacles(moved: Instance, now: Observation, before: Observation | None) ->
     yield from _unarchived(now)
     if moved.set_aside is None:
         yield f"the volume of {moved.name} cannot be listed"
-    if moved.set_aside:
-        yield _has_set_aside(moved)
+    if moved.slots is None:
+        yield "the replication slots cannot be listed"
+    if why := _only_here(moved):
+        yield why
     earlier = next((one for one in before.instances if one.name == moved.name), None) if before else None
     if earlier is None or _term(earlier) != _term(moved):
         yield f"checking that the other instances have the data of {moved.name}"
@@ -204,11 +216,19 @@ def _missing_data(earlier: Instance, now: Observation) -> Iterator[str]:
             yield f"{one.name} has no copy yet of the replication slot {lacking[0]}, and makes one while it is read"
 
 
-def _has_set_aside(one: Instance) -> str:
-    return (
-        f"{one.name} has set aside {', '.join(one.set_aside or ())}, which no other instance has: "
-        "copy what you need, and delete it with `ha restore --done`"
-    )
+def _only_here(one: Instance) -> str:
+    """Return a message on what would be lost with this instance's volume, or ""."""
+    if one.set_aside:
+        return (
+            f"{one.name} has set aside {', '.join(one.set_aside)}, which no other instance has: "
+            "copy what you need, and delete it with `ha restore --done`"
+        )
+    if one.own_slots:
+        return (
+            f"{one.name} has the logical replication slot {one.own_slots[0]} without `failover`, so no other instance "
+            "has it: drop it, or replace it on the primary with one that has `failover`"
+        )
+    return ""
 
 
 def is_progressing(now: Observation, before: Observation) -> bool:

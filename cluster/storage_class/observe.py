@@ -16,8 +16,8 @@ __all__ = ["READERS", "claim_name", "in_pod", "instance_of", "observe", "used_by
 READERS = "postgres-reader"
 VOLUME = "/var/lib/postgresql"
 SLOTS = (
-    "SELECT slot_name FROM pg_catalog.pg_replication_slots "
-    "WHERE failover AND NOT temporary AND invalidation_reason IS NULL"
+    "SELECT slot_name, failover FROM pg_catalog.pg_replication_slots "
+    "WHERE slot_type = 'logical' AND NOT temporary AND invalidation_reason IS NULL"
 )
 DU_TIMEOUT_S = 600.0
 
@@ -86,6 +86,7 @@ def instance_of(name: str, stateful_set: Any, claim: Any, pod: Any) -> Instance:
         claim="deleted" if "deletionTimestamp" in metadata else "unbound" if is_unbound else "bound",
         storage_class=parsed.storage_class,
         size=max(parsed.asked, parsed.capacity or "0", key=volumes.number),
+        requested=parsed.asked,
         claim_metadata=metadata,
     )
 
@@ -111,11 +112,13 @@ def _with_contents(kubectl: Kubectl, one: Instance) -> Instance:
     """Read what a clone does not copy. The agents report both, but only some time after a restart."""
     files = kubectl.try_run(*in_pod(one.name, "ls", VOLUME))
     psql = "psql", "--no-psqlrc", "-At", "--username=postgres", "--dbname=repmgr", f"--command={SLOTS}"
-    slots = kubectl.try_run(*in_pod(one.name, *psql)) if one.is_voting else ""
+    slots = kubectl.try_run(*in_pod(one.name, *psql))
+    rows = [row.partition("|") for row in (slots or "").split()]
     return replace(
         one,
         set_aside=None if files is None else tuple(n for n in files.split() if n.startswith("pgdata.before")),
-        slots=None if slots is None else frozenset(slots.split()),
+        slots=None if slots is None else frozenset(name for name, _, failover in rows if failover == "t"),
+        own_slots=tuple(name for name, _, failover in rows if failover == "f"),
     )
 
 

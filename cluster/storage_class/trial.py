@@ -5,8 +5,10 @@ volume, all at once and under the instances' scheduling rules. A pod is ready on
 """
 
 import json
+import re
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from cluster.kubectl import Kubectl
 from cluster.operations.installation import Installation
@@ -16,7 +18,7 @@ from cluster.steps import duration
 from cluster.volumes import Template, with_template
 from cluster.waiting import attempts
 
-__all__ = ["Trial", "trial_stateful_set", "volumes_of"]
+__all__ = ["Group", "Trial", "trial_stateful_set", "volumes_of"]
 
 NAME = "app.kubernetes.io/name"
 COMPONENT = "volume-trial"
@@ -31,6 +33,14 @@ TIMEOUT_S, POLL_S = 300.0, 2.0
 REMOVAL_TIMEOUT_S = 300.0
 PROVISIONED = "pv.kubernetes.io/provisioned-by"
 PROVISIONER = "volume.kubernetes.io/storage-provisioner"
+
+
+class Group(NamedTuple):
+    """The new volumes for the pods of the StatefulSet `original`."""
+
+    original: Any
+    template: Template
+    replicas: int
 
 
 def trial_stateful_set(original: Any, name: str, template: Template, replicas: int) -> dict[str, Any]:
@@ -85,8 +95,9 @@ def _for_trial(value: Any, component: str) -> Any:
     return [_for_trial(one, component) for one in value] if isinstance(value, list) else value
 
 
-def volumes_of(kubectl: Kubectl, prefix: str) -> list[Any] | None:
-    """Return the PersistentVolumes of present and former claims with this prefix, or None if they may not be listed."""
+def volumes_of(kubectl: Kubectl, *stateful_sets: str) -> list[Any] | None:
+    """Return the PersistentVolumes of these StatefulSets' present and former claims; None if they may not be listed."""
+    own = re.compile(f"data-({'|'.join(stateful_sets)})-[0-9]+")
     output = kubectl.try_run("get", "persistentvolumes", "--output=json")
     if output is None:
         return None
@@ -94,7 +105,7 @@ def volumes_of(kubectl: Kubectl, prefix: str) -> list[Any] | None:
     return [
         one
         for one, claim in claims
-        if claim.get("namespace") == kubectl.namespace and claim["name"].startswith(prefix)
+        if claim.get("namespace") == kubectl.namespace and own.fullmatch(claim["name"])
     ]
 
 
@@ -107,24 +118,30 @@ class Trial:
     shell: Shell
 
     @property
-    def _name(self) -> str:
-        return self.installation.named(COMPONENT)
+    def _names(self) -> list[str]:
+        """The StatefulSets' names. There are at most two groups: the voting instances and the read replicas."""
+        return [self.installation.named(one) for one in (COMPONENT, f"{COMPONENT}-2")]
 
-    def run(self, original: Any, template: Template, replicas: int) -> None:
-        """Bind and mount this many volumes for pods like those of the StatefulSet `original`, and give them back."""
+    def run(self, groups: Sequence[Group]) -> None:
+        """Bind and mount the volumes of each group, and give them all back.
+
+        A group's claims stay while the next one is tried, so that no static volume counts twice.
+        """
         try:
-            manifest = trial_stateful_set(original, self._name, template, replicas)
-            self.kubectl.run("create", "--filename=-", stdin=json.dumps(manifest))
-            self._wait(template, replicas)
+            for name, group in zip(self._names, groups, strict=False):
+                self._delete_stateful_sets()
+                manifest = trial_stateful_set(group.original, name, group.template, group.replicas)
+                self.kubectl.run("create", "--filename=-", stdin=json.dumps(manifest))
+                self._wait(name, group.template, group.replicas)
         finally:
             self.shell.say("removing the trial volumes")
             with signals_ignored():
                 self.remove()
 
-    def _wait(self, template: Template, replicas: int) -> None:
+    def _wait(self, name: str, template: Template, replicas: int) -> None:
         shown = ""
         for _ in attempts(TIMEOUT_S, POLL_S):
-            ready = self.kubectl.get("statefulset", self._name).get("status", {}).get("readyReplicas", 0)
+            ready = self.kubectl.get("statefulset", name).get("status", {}).get("readyReplicas", 0)
             if ready == replicas:
                 return
             text = f"{ready} of {replicas} trial volumes of {template.size} work{self._latest_event()}"
@@ -154,13 +171,19 @@ class Trial:
         events.sort(key=lambda one: (one["type"] == "Warning", one["reason"] == "ExternalProvisioning"))
         return f"; {events[-1]['reason']}: {events[-1].get('message', '')}" if events else ""
 
+    def _delete_stateful_sets(self) -> None:
+        selector = self.installation.selector(COMPONENT)
+        self.kubectl.run(
+            "delete", "statefulsets", selector, "--cascade=foreground", timeout_s=REMOVAL_TIMEOUT_S
+        )
+
     def remove(self) -> None:
         """Remove what a trial has left. Volumes that their reclaim policy would retain are deleted or freed."""
         kubectl, selector = self.kubectl, self.installation.selector(COMPONENT)
-        kubectl.run("delete", "statefulsets", selector, "--cascade=foreground", timeout_s=REMOVAL_TIMEOUT_S)
+        self._delete_stateful_sets()
         claims = kubectl.get("persistentvolumeclaims", selector)["items"]
         kubectl.run("delete", "persistentvolumeclaims", selector, timeout_s=REMOVAL_TIMEOUT_S)
-        found = volumes_of(kubectl, f"data-{self._name}-")
+        found = volumes_of(kubectl, *self._names)
         if found is None:
             self._report_unknown([one for one in claims if one["spec"].get("volumeName")])
         for volume in found or ():

@@ -118,6 +118,8 @@ def test_order_of_steps(now, expected):
         (changed(HEALTHY, p2={"set_aside": ("pgdata.before",)}), "p2 has set aside pgdata.before"),
         (changed(HEALTHY, p0=status(backup={"backlog": 1, "error": "403"})), "to be archived: 403"),
         (changed(HEALTHY, p0=status(backup={"backlog": 16, "error": ""})), "does not keep up"),
+        (changed(HEALTHY, p2={"own_slots": ("cdc",)}), "p2 has the logical replication slot cdc without"),
+        (changed(HEALTHY, p2={"slots": None}), "the replication slots cannot be listed"),
         (changed(HEALTHY, p2={"set_aside": None}), "the volume of p2 cannot be listed"),
         (Observation(HEALTHY.instances[::2]), "fewer than three voting instances"),
     ],
@@ -164,6 +166,8 @@ def test_a_switchover_waits_until_each_standby_has_the_logical_slots():
         (changed(HEALTHY, p2={"pod": "unready"}), True, None),
         (changed(HEALTHY, p2={"claim": "unbound", "pod": "unscheduled"}), False, None),
         (changed(HEALTHY, p0={"set_aside": ("pgdata.before",)}), True, "p0 has set aside"),
+        (changed(WITH_READER, r0={"own_slots": ("cdc",)}), False, "r0 has the logical replication slot cdc"),
+        (changed(HEALTHY, p0=MOVED | {"own_slots": ("cdc",)}), True, None),
         (changed(HEALTHY, p0=MOVED | {"set_aside": ("pgdata.before",)}), True, None),
     ],
 )
@@ -174,9 +178,14 @@ def test_refusal(now, has_begun, why):
 
 def test_a_new_claim_is_as_large_as_the_largest_voting_one_and_its_own():
     now = changed(WITH_READER, p1={"size": "15Gi"}, r0={"size": "1Ti"})
-    assert needed_size("10Gi", now.instances, is_voting=True) == "15Gi"
-    assert needed_size("20Gi", now.instances, is_voting=True) == "20Gi"
-    assert needed_size("10Gi", now.instances, is_voting=False) == "1Ti"
+    assert needed_size("10Gi", now.instances, "new", is_voting=True) == "15Gi"
+    assert needed_size("20Gi", now.instances, "new", is_voting=True) == "20Gi"
+    assert needed_size("10Gi", now.instances, "new", is_voting=False) == "1Ti"
+
+
+def test_a_large_static_volume_of_a_moved_instance_does_not_enlarge_the_next_claim():
+    now = changed(HEALTHY, p2=MOVED | {"size": "931Gi", "requested": "15Gi"})
+    assert needed_size("10Gi", now.instances, "new", is_voting=True) == "15Gi"
 
 
 @pytest.mark.parametrize(

@@ -9,15 +9,19 @@ import yaml
 
 from cluster.operations.installation import Installation
 from cluster.shell import Shell, StepFailed
-from cluster.storage_class.trial import PROVISIONED, PROVISIONER, Trial, trial_stateful_set
+from cluster.storage_class.trial import PROVISIONED, PROVISIONER, Group, Trial, trial_stateful_set
 from cluster.volumes import Template
 
 MANIFESTS = Path(__file__).parents[3] / "dist" / "0002-postgres.k8s.yaml"
 
 
-def test_trial_pods_avoid_each_other_and_no_selector_of_the_instances_matches_them():
+@pytest.fixture(scope="module")
+def original():
     documents = yaml.load_all(MANIFESTS.read_text(), yaml.CSafeLoader)
-    original = next(one for one in documents if one["kind"] == "StatefulSet")
+    return next(one for one in documents if one["kind"] == "StatefulSet")
+
+
+def test_trial_pods_avoid_each_other_and_no_selector_of_the_instances_matches_them(original):
     spec = trial_stateful_set(original, "volume-trial", Template("15Gi", "fast"), 3)["spec"]
     pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
     [term] = pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
@@ -26,6 +30,22 @@ def test_trial_pods_avoid_each_other_and_no_selector_of_the_instances_matches_th
     assert pod["securityContext"] == original["spec"]["template"]["spec"]["securityContext"]
     claim = spec["volumeClaimTemplates"][0]["spec"]
     assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("fast", "15Gi")
+
+
+def test_the_voting_instances_claims_stay_while_the_read_replicas_are_tried(tmp_path, original):
+    calls = []
+
+    def run(verb, kind, *_, stdin="", **__):
+        calls.append(f"{verb} {json.loads(stdin)['metadata']['name'] if stdin else kind}")
+
+    found = {"items": [], "status": {"readyReplicas": 3}}
+    kubectl = SimpleNamespace(run=run, get=lambda *_: found, try_run=lambda *_: None)
+    group = Group(original, Template("15Gi", "static"), 3)
+    Trial(Installation((), "db", "shop"), kubectl, Shell(tmp_path / "log")).run([group, group])
+    assert calls[1:] == [
+        *("create volume-trial", "delete statefulsets", "create volume-trial-2", "delete statefulsets"),
+        "delete persistentvolumeclaims",
+    ]
 
 
 def volume(policy="Retain", annotations=(), claim="data-volume-trial-0", namespace="db"):
@@ -52,6 +72,8 @@ def patches_of_removal(tmp_path, volumes, claims=()):
         (volume(), [{"claimRef": None}]),
         (volume("Delete"), []),
         (volume(claim="data-postgres-0"), []),
+        (volume(claim="data-volume-trial-2-0"), [{"claimRef": None}]),
+        (volume(claim="data-volume-trial-postgres-0"), []),
         (volume(namespace="other"), []),
     ],
 )
