@@ -83,6 +83,7 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         poolers.node_local_problem(settings, _minor(facts.version), _pooler_nodes(facts, settings)),
         *poolers.changed_addresses(settings, own),
         *(_storage(facts, one) for one in applied if objects.key(one) not in facts.live),
+        _retained_scratch(facts, settings),
         *(_missing(one, settings, facts, kubectl) for one in absent),
         *map(_skipped, gone),
         *_leftovers(facts, settings, wanted, kubectl),
@@ -230,6 +231,25 @@ def _storage(facts: Facts, new: Object) -> Problem | None:
         f"the cluster has no StorageClass {name}" if name else "the cluster has no default StorageClass",
         f"set storage.class_name to one of: {', '.join(classes)}" if classes else "install a storage driver",
         is_note=facts.volumes is None,
+    )
+
+
+def _retained_scratch(facts: Facts, settings: Settings) -> Problem | None:
+    """Note a StorageClass that would keep the volume of every restore test."""
+    name = settings.storage.class_name
+    retains = any(
+        one["metadata"]["name"] == name
+        if name
+        else one["metadata"].get("annotations", {}).get(DEFAULT_CLASS) == "true"
+        for one in facts.classes or ()
+        if one.get("reclaimPolicy") == "Retain"
+    )
+    if not retains or settings.backup.kind == "none" or not settings.backup.test_every_d:
+        return None
+    return Problem(
+        f"the StorageClass retains volumes, so each restore test leaves one of {settings.storage.largest} behind",
+        "delete the released volumes regularly, or use a class with reclaimPolicy: Delete",
+        is_note=True,
     )
 
 

@@ -179,3 +179,19 @@ def test_an_installation_of_helm_is_refused_but_not_its_namespace(key, count):
     live[key]["metadata"]["annotations"]["meta.helm.sh/release-name"] = "db"
     found = problems(replace(GOOD, live=live), Settings(), WANTED, "kubectl")
     assert [one.what for one in found] == ["the Helm release db manages this installation"] * count
+
+
+@pytest.mark.parametrize(
+    ("sets", "is_noted"),
+    [
+        (["backup.kind=volume"], True),
+        (["backup.kind=volume", "storage.class_name=kept"], True),
+        (["backup.kind=volume", "storage.class_name=deleted"], False),
+        (["backup.kind=volume", "backup.test_every_d=0"], False),
+        ([], False),
+    ],
+)
+def test_a_class_that_keeps_the_volumes_of_restore_tests_is_noted(sets, is_noted):
+    classes = [storage_class("kept", "true") | {"reclaimPolicy": "Retain"}, storage_class("deleted")]
+    found = problems(replace(GOOD, classes=classes), load(sets=sets), WANTED, "kubectl")
+    assert [one.is_note and "leaves one of 10Gi behind" in one.what for one in found] == [True] * is_noted
