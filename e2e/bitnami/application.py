@@ -52,6 +52,8 @@ class Application:
             "image": self.image,
             "command": ["python3", "-c", Path(__file__).with_name("client.py").read_text()],
             "env": [password, *({"name": key, "value": value} for key, value in variables.items())],
+            # Without a request, a busy node stalls this pod for seconds, which would count as write downtime.
+            "resources": {"requests": {"cpu": "100m"}},
         }
         overrides = json.dumps({"spec": {"containers": [container]}})
         self.old("run", name, f"--image={self.image}", "--restart=Never", f"--overrides={overrides}")
