@@ -29,6 +29,7 @@ from ha.backup.catalog import (
     first_needed,
     last_commit_in,
     last_needed,
+    oldest_start,
     search_distances,
     sound,
     spans,
@@ -39,7 +40,7 @@ from ha.backup.recovery_target import RecoveryPoint, shown
 from ha.backup.wal_runs import Stretch, runs
 from ha.base.process import run
 from ha.postgres.version import program
-from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, parse_lsn
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, SEGMENTS_PER_LOG, Segment, parse_lsn
 
 __all__ = ["ArchiveReader"]
 
@@ -92,7 +93,7 @@ class ArchiveReader(PgBackRest):
                 return near
             if wanted.at is None:
                 # A replay to `latest` would end silently at a gap, so nothing may be assumed.
-                return spans_in(folders.between(0))
+                return spans_in(folders.between(oldest_start(usable)))
         return spans_in(*folders.overview())
 
     def last_commit(self, stanza: Stanza) -> Commit | None:
@@ -118,11 +119,10 @@ class ArchiveReader(PgBackRest):
         return None
 
     def has_early_point(self, stanza: Stanza, first: Backup, name: str, say: Say = lambda text: None) -> bool:
-        """Return whether the WAL that is left from before the end of the first backup has that restore point."""
+        """Return whether the WAL from shortly before the first backup up to its end has that restore point."""
         folders = ArchiveFolders(self, stanza)
-        newest_first = (
-            one for wal in reversed(runs(folders.between(0, first.last))) for one in reversed(wal)
-        )
+        early = runs(folders.between(first.first - SEGMENTS_PER_LOG, first.last))
+        newest_first = (one for wal in reversed(early) for one in reversed(wal))
         return any(
             self._points(folders, (one for one in newest_first if one.number <= first.last), name, say)
         )

@@ -40,6 +40,7 @@ __all__ = [
     "last_commit_in",
     "last_needed",
     "newest_history",
+    "oldest_start",
     "reachable",
     "recent",
     "search_distances",
@@ -274,13 +275,18 @@ def recent(of: Sequence[Span], days: int) -> list[Span]:
 
 
 def first_needed(stanza: Stanza, wanted: RecoveryPoint) -> int:
-    """Return the first segment that a restore of `latest` or of a time can need; 0 if that may be any.
+    """Return the first segment that a restore of `latest` or of a time can need.
 
     A restore falls back to older backups if one is unusable, but not by more than FALLBACKS intact full ones.
     """
     full = (one for one in stanza.backups if one.full and not one.damaged)
     earlier = sorted(one.first for one in full if wanted.at is None or one.ended <= wanted.at.timestamp())
-    return earlier[-FALLBACKS - 1] if len(earlier) > FALLBACKS else 0
+    return earlier[-FALLBACKS - 1] if len(earlier) > FALLBACKS else oldest_start(stanza)
+
+
+def oldest_start(stanza: Stanza) -> int:
+    """Return the segment in which the oldest backup begins. No restore uses earlier WAL, however much of it is left."""
+    return min((one.first for one in stanza.backups), default=0)
 
 
 def last_needed(stanza: Stanza, wanted: RecoveryPoint) -> int | None:

@@ -207,7 +207,7 @@ def test_fewer_segments_are_searched_further_from_the_end() -> None:
     [
         pytest.param(RecoveryPoint(), 300, id="latest falls back by two full backups"),
         pytest.param(RecoveryPoint(datetime.fromtimestamp(4500, UTC)), 200, id="so does a time"),
-        pytest.param(RecoveryPoint(datetime.fromtimestamp(2500, UTC)), 0, id="an early time"),
+        pytest.param(RecoveryPoint(datetime.fromtimestamp(2500, UTC)), 100, id="an early time"),
     ],
 )
 def test_from_which_segment_a_restore_lists_the_archive(wanted, first):

@@ -93,6 +93,17 @@ def test_a_restore_lists_a_few_weeks_of_wal(settings, wanted, best):
     assert len(year.listed) < 140
 
 
+@pytest.mark.parametrize(
+    "missing", [(), (357 * DAY + 5, 364 * DAY + 5)], ids=["complete", "no usable backup"]
+)
+def test_a_restore_does_not_list_wal_that_is_left_from_before_the_oldest_backup(settings, missing):
+    year = Year(settings, missing)
+    stanza = replace(year.whole, backups=year.whole.backups[357::7])
+    assert bool(year.spans(stanza, RecoveryPoint())) is not bool(missing)
+    assert not year.has_early_point(stanza, stanza.backups[0], "here")
+    assert min(one.number for one in year.listed) > 356 * DAY
+
+
 @pytest.mark.parametrize("wanted", [None, day(400)], ids=["ha backups", "a time that is not archived yet"])
 def test_an_overview_has_the_whole_year_and_lists_its_recent_wal(settings, wanted):
     year = Year(settings)
