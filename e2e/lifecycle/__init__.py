@@ -15,7 +15,8 @@ What differs from production:
   elections are unchanged. All programs have the same CPU priority. Backups are not block incremental.
 - The periodic tasks that guard against heavy queries, dead clients and corrupt pages do not run.
 - An unreachable bucket answers 403 at once, instead of timing out.
-- No backup gets a day old, so the step `expiry` runs `pgbackrest expire` with the primary's configuration.
+- Outside the aged shape (aged/), no backup gets a day old. So the step `expiry` runs `pgbackrest expire` with the
+  primary's configuration.
 
 A seed fixes the steps but not their timing, so a failure that depends on a race may need several replays.
 """

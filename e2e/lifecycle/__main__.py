@@ -10,7 +10,8 @@ from cluster.images import builder, packages
 from cluster.offline import base, sources
 from cluster.settings import Settings, cache_dir
 from cluster.shell import Shell, StepFailed
-from e2e.lifecycle import options
+from e2e.lifecycle import clock, options
+from e2e.lifecycle.sequences import is_aged
 from synth.settings.versions import MAJORS
 
 HERE = Path(__file__).parent
@@ -45,7 +46,7 @@ def main() -> int:
     arguments = parser.parse_args()
     source, logs = (arguments.source or ROOT).resolve(), arguments.logs.resolve()
     if not options.selected(arguments):
-        parser.error("select sequences with --seeds, --named or --steps")
+        parser.error("select sequences with --seeds, --named, --aged or --steps")
     if arguments.jobs < 1:
         parser.error("--jobs must be at least 1")
     if not all((source / folder).is_dir() for folder in PRODUCT):
@@ -59,8 +60,10 @@ def main() -> int:
     folders = {**{folder: source / folder for folder in PRODUCT}, "e2e/lifecycle": HERE}
     mounts = [f"--volume={path}:/sources/{folder}:ro" for folder, path in folders.items()]
     mounts += [f"--volume={logs}:/logs", "--tmpfs=/templates"]
+    is_moved = any(map(is_aged, options.selected(arguments).values()))
+    faketime = [f"--env={key}={value}" for key, value in clock.ENVIRONMENT.items() if is_moved]
     sys.stdout.flush()
-    os.execvp("docker", ["docker", "run", "--rm", *ISOLATION, *mounts, name, *sys.argv[1:]])
+    os.execvp("docker", ["docker", "run", "--rm", *ISOLATION, *mounts, *faketime, name, *sys.argv[1:]])
 
 
 if __name__ == "__main__":

@@ -59,14 +59,15 @@ def at_end(world: World) -> None:
     if not (own := [backup for backup in listed if backup.lineage == lineage]):
         raise Violation(STATUS, f"the status counts a backup of {lineage}, and `ha backups` lists none")
     where = f"{own[0]} with all archived WAL"
-    world.production.ledger.require(_restore(own[0], to_end=True), where, BACKUPS)
+    world.production.ledger.require(restore(own[0], to_end=True), where, BACKUPS)
     if world.sites[1:]:
         _check_standby_site(world, lineage)
         _check_stranded_rows(world, listed)
     _check_copies(world)
 
 
-def _restore(backup: Backup, *, to_end: bool = False) -> Rows:
+def restore(backup: Backup, *, to_end: bool = False) -> Rows:
+    """Return the rows at the end of a backup, or at the end of its archive. Raises Violation."""
     log(f"the judge restores {backup}")
     try:
         return judge.restore(backup, to_end=to_end)
@@ -78,7 +79,7 @@ def check_backup(world: World, backup: Backup) -> None:
     """Restore a backup, unless that was done before and none of its objects has changed since."""
     if backup not in world.restored:
         owner = _owners(world).get(backup.lineage, world.production)
-        owner.ledger.require_during(_restore(backup), backup.began, backup.ended, str(backup))
+        owner.ledger.require_during(restore(backup), backup.began, backup.ended, str(backup))
         world.restored.add(backup)
 
 
@@ -211,4 +212,4 @@ def _places(site: Installation, listed: list[Backup]) -> Iterator[Rows]:
             with suppress(Unreadable):
                 yield judge.read_copied_directory()
     for backup in {one.lineage: one for one in listed}.values():
-        yield _restore(backup, to_end=True)
+        yield restore(backup, to_end=True)

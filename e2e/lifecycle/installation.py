@@ -19,6 +19,7 @@ from typing import Any
 import ha.__main__
 from e2e.lifecycle import bucket, namespaces
 from e2e.lifecycle.bucket import ROOT
+from e2e.lifecycle.clock import publish
 from e2e.lifecycle.ledger import PROGRESS, Violation
 from e2e.lifecycle.namespaces import GATEWAY, POSTGRES, Done, mount
 
@@ -88,15 +89,16 @@ def own_folder(path: Path) -> Path:
 
 
 class Pod:
-    """One instance. `pid` is its agent's, or 0 while the pod is down."""
+    """One instance, or the Job that runs `ha COMMAND`. `pid` is its first process's, or 0 while the pod is down."""
 
-    def __init__(self, installation: Installation, ordinal: int) -> None:
-        self._installation = installation
-        self.name, self.address = f"postgres-{ordinal}", f"{installation.subnet}.{ordinal + 1}"
+    def __init__(self, installation: Installation, ordinal: int, command: str = "node") -> None:
+        self._installation, self._command = installation, command
+        self.name = f"{'postgres' if command == 'node' else command}-{ordinal}"
+        self.address = f"{installation.subnet}.{ordinal + 1}"
         self.host = f"{self.name}.postgres.{installation.namespace}.svc.cluster.local"
         self.volume = installation.volumes / self.name
         self._network = namespaces.create_host(self.address)
-        self.pid = 0
+        self.pid = self.wait_status = 0
 
     def __str__(self) -> str:
         return f"{self._installation.name}/{self.name}"
@@ -128,7 +130,7 @@ class Pod:
         for name in ("hosts", "resolv.conf"):
             mount(files / name, f"/etc/{name}")
         print("--- the pod starts")
-        return self._as_postgres(partial(ha.__main__.main, ["node"]))
+        return self._as_postgres(partial(ha.__main__.main, [self._command]))
 
     def _as_postgres(self, main: Callable[[], int]) -> int:
         os.closerange(3, 1024)
@@ -162,8 +164,8 @@ class Pod:
 
     def has_exited(self) -> bool:
         """Return whether the pod is down."""
-        if self.pid and os.waitpid(self.pid, os.WNOHANG)[0]:
-            self.pid = 0
+        if self.pid and (exited := os.waitpid(self.pid, os.WNOHANG))[0]:
+            self.pid, self.wait_status = 0, exited[1]
         return not self.pid
 
     def status(self) -> dict[str, Any]:
@@ -210,6 +212,11 @@ class Installation:
         for name, text in files.items():
             (self.files / name).parent.mkdir(parents=True, exist_ok=True)
             (self.files / name).write_text(text)
+
+    def mount_credentials(self, files: Mapping[str, str]) -> None:
+        """Replace files of the Secret of backup.credentials, as the kubelet does while the pods run."""
+        for name, text in files.items():
+            publish(self.files / "backup" / name, text)
 
     def resolve(self, other: Installation) -> None:
         """Make the pods of another namespace reachable by name, as they are in one Kubernetes cluster."""

@@ -44,7 +44,8 @@ class Backup(NamedTuple):
         return f"the backup {self.label} of {self.lineage}"
 
 
-def _run(*command: str, typed: str = "") -> str:
+def run(*command: str, typed: str = "") -> str:
+    """Run a program as the user postgres, and return its output. Raises Unreadable."""
     done = subprocess.run(
         command,
         **{"input": typed, "capture_output": True, "text": True, "timeout": TIMEOUT_S},
@@ -57,9 +58,14 @@ def _run(*command: str, typed: str = "") -> str:
     return done.stdout
 
 
+def program(name: str, data: Path) -> str:
+    """Return the path of a PostgreSQL program for this data directory."""
+    return f"/usr/lib/postgresql/{(data / 'PG_VERSION').read_text().strip()}/bin/{name}"
+
+
 def backups() -> list[Backup]:
     """Return all backups in the bucket, by lineage and oldest first."""
-    stanzas = json.loads(_run(*PGBACKREST, "--output=json", "info"), strict=False)
+    stanzas = json.loads(run(*PGBACKREST, "--output=json", "info"), strict=False)
     return [_backup(stanza["name"], one) for stanza in stanzas for one in stanza["backup"]]
 
 
@@ -76,7 +82,7 @@ def restore(backup: Backup, *, to_end: bool = False) -> Rows:
     """Return the rows at the end of a backup, or at the end of its archive. Raises Unreadable."""
     shutil.rmtree(DATA, ignore_errors=True)
     command = *PGBACKREST, f"--stanza={backup.lineage}", f"--pg1-path={DATA}"
-    _run(*command, "--log-level-file=off", "--type=none", f"--set={backup.label}", "restore")
+    run(*command, "--log-level-file=off", "--type=none", f"--set={backup.label}", "restore")
     fetch = f"{' '.join(command)} archive-get %f %p"
     histories = list(REPOSITORY.glob(f"archive/{backup.lineage}/*/*.history"))
     return _recover(fetch, histories, "" if to_end else "immediate")
@@ -103,8 +109,16 @@ def _recover(fetch: str, histories: list[Path], target: str) -> Rows:
         shutil.rmtree(slot)
     (DATA / "recovery.signal").touch()
     shutil.chown(DATA / "recovery.signal", POSTGRES)
-    postgres = f"/usr/lib/postgresql/{(DATA / 'PG_VERSION').read_text().strip()}/bin/postgres"
-    output = _run(postgres, "--single", "-D", str(DATA), "-c", "exit_on_error=on", "postgres", typed=QUERY)
+    output = run(
+        program("postgres", DATA),
+        "--single",
+        "-D",
+        str(DATA),
+        "-c",
+        "exit_on_error=on",
+        "postgres",
+        typed=QUERY,
+    )
     shutil.rmtree(DATA)
     if 'finished = "yes"' not in output:
         raise Unreadable(output[-300:])

@@ -12,6 +12,10 @@ BACKUPS = "a listed backup does not restore"
 COPIES = "a copy has changed its source"
 OWNER = "production has left its lineage without a reason"
 STATUS = "the status reports success, but is wrong"
+WINDOW = "the last keep_d days do not restore"
+RETENTION = "an expired backup stays"
+ELECTION = "a healthy primary was replaced"
+COST = "a cost grows with the installation's age"
 PROGRESS = "an operation does not finish"
 
 

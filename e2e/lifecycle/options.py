@@ -6,7 +6,7 @@ import argparse
 import os
 from pathlib import Path
 
-from e2e.lifecycle.sequences import NAMED, Step, draw, parse
+from e2e.lifecycle.sequences import AGED, NAMED, Step, draw, parse
 
 COMMAND = "python -m e2e.lifecycle"
 
@@ -40,6 +40,13 @@ def parser() -> argparse.ArgumentParser:
         help=f"run all or some of: {', '.join(NAMED)}",
     )
     add(
+        "--aged",
+        nargs="*",
+        choices=list(AGED),
+        metavar="NAME",
+        help=f"run all or some of the sequences with a moved clock: {', '.join(AGED)}",
+    )
+    add(
         "--steps",
         type=_steps,
         action="append",
@@ -69,8 +76,10 @@ def parser() -> argparse.ArgumentParser:
 def selected(arguments: argparse.Namespace) -> dict[str, list[Step]]:
     """Return the sequences to run, by name."""
     named = [] if arguments.named is None else arguments.named or NAMED
+    aged = [] if arguments.aged is None else arguments.aged or AGED
     return {
         **{f"steps-{number}": steps for number, steps in enumerate(arguments.steps, 1)},
         **{name: parse(NAMED[name]) for name in named},
+        **{name: parse(AGED[name]) for name in aged},
         **{f"seed-{seed}": draw(seed, arguments.length) for seed in arguments.seeds},
     }

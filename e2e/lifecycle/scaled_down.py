@@ -5,9 +5,12 @@ from __future__ import annotations
 import importlib
 import pkgutil
 import sys
+import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import ha
+from e2e.lifecycle import clock
 
 SMALL_SEGMENTS = (
     ("postgres/wal/wal_names.py", "SEGMENT_BYTES = 16 << 20", "SEGMENT_BYTES = 1 << 20"),
@@ -35,6 +38,16 @@ SHORTER: dict[str, dict[str, object]] = {
 }
 UNUSED_TASKS = {"query_memory", "temp_files", "priority", "vanished", "presence", "analyze", "checksums"}
 """The agent's periodic tasks that look after busy clients, Kubernetes and disks, none of which exist here."""
+HOURLY = ("ha.backup.backups", "ha.backup.expiry")
+"""These modules wait for up to an hour by the monotonic clock. For them, that clock moves with the wall clock."""
+
+
+def _replace(owner: str, name: str, value: object) -> None:
+    """Replace a module's attribute, if it has that, also in the modules that have imported it by its name."""
+    if (original := getattr(sys.modules[owner], name, None)) is not None:
+        for key, module in sys.modules.items():
+            if key.startswith(("ha.", "cluster.")) and vars(module).get(name) is original:
+                setattr(module, name, value)
 
 
 def load() -> None:
@@ -47,15 +60,15 @@ def load() -> None:
     commands = [f"ha.commands.{one.name}" for one in pkgutil.iter_modules([f"{ha.__path__[0]}/commands"])]
     for name in ("ha.__main__", "ha.node.agent", *(one for one in commands if "tests" not in one), *SHORTER):
         importlib.import_module(name)
-    modules = [vars(module) for name, module in sys.modules.items() if name.startswith(("ha.", "cluster."))]
     for name, constants in SHORTER.items():
         for constant, value in constants.items():
-            if (original := getattr(sys.modules[name], constant, None)) is None:
-                continue
-            # Other modules have imported the constant by its name.
-            for module in modules:
-                if module.get(constant) is original:
-                    module[constant] = value
+            _replace(name, constant, value)
+    for name in sys.modules.keys() & HOURLY:
+        sys.modules[name].time = SimpleNamespace(
+            time=time.time, monotonic=lambda: time.monotonic() + clock.offset_s()
+        )
+    space = importlib.import_module("e2e.lifecycle.aged.space")
+    _replace("ha.postgres.limits.disk_space", "disk_space_of", space.of_folder)
     task = sys.modules["ha.base.periodic"].PeriodicTask
     once = task.once
     task.once = lambda self: 3600.0 if self.name in UNUSED_TASKS else once(self)

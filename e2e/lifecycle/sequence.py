@@ -9,12 +9,15 @@ import shutil
 import traceback
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from e2e.lifecycle import bucket, checks, client, namespaces
+from e2e.lifecycle.aged import history, space
+from e2e.lifecycle.aged.steps import AgedSteps
 from e2e.lifecycle.installation import copy_tree, own_folder
 from e2e.lifecycle.ledger import Violation
-from e2e.lifecycle.sequences import Shape, Step, shape_of
+from e2e.lifecycle.sequences import Shape, Step, is_aged, shape_of
 from e2e.lifecycle.steps import Steps
 from e2e.lifecycle.world import World
 from ha.postgres.version import installed
@@ -35,11 +38,12 @@ class Failure:
 
 def run(steps: Sequence[Step], limit_s: float, logs: Path) -> Failure | None:
     """Run a sequence, and leave its logs in `logs`."""
-    shape = shape_of(steps)
-    template = TEMPLATES / f"{shape.east}-{shape.west}"
+    shape, aged = shape_of(steps), is_aged(steps)
+    template = TEMPLATES / f"{shape.east}-{shape.west}{'-aged' * aged}"
+    prepare = partial(_prepare, shape, limit_s, template, aged=aged)
     with template.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not template.exists() and (failure := _isolated(lambda: _prepare(shape, limit_s, template), logs)):
+        if not template.exists() and (failure := _isolated(prepare, logs)):
             return failure
     return _isolated(lambda: _run_steps(steps, limit_s, template), logs)
 
@@ -68,12 +72,18 @@ def _isolated(main: Callable[[], Failure | None], logs: Path) -> Failure | None:
     return pickle.loads(result.read_bytes())
 
 
-def _prepare(shape: Shape, limit_s: float, template: Path) -> None:
+def _prepare(shape: Shape, limit_s: float, template: Path, *, aged: bool) -> None:
     """Install the sites on the oldest major version, and save them once they are healthy and have a backup."""
     own_folder(bucket.STORE)
     world = World(shape, {}, max(limit_s, 300.0))
+    # No backup may be older than the fabricated history.
+    bucket.change(refused="." if aged else "")
     world.active.start()
     world.insist("the client's table", lambda: world.primary()[0].run("psql", "--command", client.SETUP))
+    if aged:
+        history.fabricate(world)
+        bucket.change(refused="")
+        world.active.start()
     world.await_backup()
     for site in world.sites:
         site.start()
@@ -88,11 +98,14 @@ def _prepare(shape: Shape, limit_s: float, template: Path) -> None:
 
 def _run_steps(steps: Sequence[Step], limit_s: float, template: Path) -> Failure | None:
     copy_tree(template, STATE)
-    world = World(shape_of(steps), {"postgres_version": max(installed())}, limit_s)
+    kind = "s3" if any(step.kind == "keys" for step in steps) else "volume"
+    if is_aged(steps):
+        space.mount_bucket()
+    world = World(shape_of(steps), {"postgres_version": max(installed()), "backup": {"kind": kind}}, limit_s)
     world.production.ledger, world.restored = pickle.loads((STATE / "ledger").read_bytes())
+    runner = (AgedSteps if is_aged(steps) else Steps)(world, steps)
     for site in world.sites:
         site.start()
-    runner = Steps(world, steps)
     try:
         runner.run()
     except Violation as violation:

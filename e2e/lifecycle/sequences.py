@@ -32,10 +32,33 @@ VARIANTS = {
     # The bucket refuses all requests, those of the active site, reads of one WAL segment, or the files of new backups.
     "outage": ("all", "active", "segment", "backups"),
 }
+AGED_VARIANTS = {
+    # The clock moves to this day since the installation, and the schedule makes its backup.
+    "day": ("NUMBER",),
+    # The bucket lists the WAL of this many further days, at a segment a minute, and each listing takes 60 ms.
+    "archive": ("NUMBER",),
+    # From the next day on, the bucket deletes objects that are this many days old. 0 removes the rule.
+    "rule": ("NUMBER",),
+    # The bucket's keys are replaced. The repository is then of the kind `s3` from the start, and otherwise a volume.
+    "keys": ("new",),
+    # The data volumes have 90 of 1000 GiB free; 4 of 50; the bucket has space for half of another full backup.
+    "space": ("large", "small", "bucket"),
+    # The primary is killed during the next day's backup, or during `ha prove`.
+    "interrupt": ("backup", "prove"),
+    # A standby loses its volume.
+    "clone": ("standby",),
+    # `ha restore` to the time `keep_d` days ago.
+    "rewind": ("window",),
+    # The costs of the last day's backup, a switchover, `ha backups` and `ha prove`. The first ones are the baseline.
+    "measure": ("costs",),
+}
+"""The further steps of the aged shape. No seed draws them."""
+KINDS = VARIANTS | AGED_VARIANTS
 PAIRS = list(product(VARIANTS, repeat=2))
 RARE = {"burst": 0.15, "standby": 0.5}
 """The weights of the variants that cost the most CPU time. The others have 1."""
 OTHER_KINDS = 3
+MAX_DAYS = 365
 NAMED = {
     "snapshot-rollback": "backup rollback:0 backup",
     "rehearsal-beside-a-site": "copy:restore takeover",
@@ -49,6 +72,11 @@ NAMED = {
     "switch-back-after-a-failover": "switch failover switch failover",
     "takeover-just-after-a-switch": "upgrade takeover:dead switch takeover:dead",
 }
+AGED = {
+    "a-year": "day:1 keys day:7 space day:15 interrupt day:22 space:small interrupt:prove archive:28 day:28 measure "
+    "rule:15 day:40 day:90 rule:0 day:364 archive:365 day:365 measure clone rewind upgrade",
+    "a-full-backup-volume": "day:7 space:bucket day:14 day:15 day:21",
+}
 
 
 class Step(NamedTuple):
@@ -61,7 +89,7 @@ class Step(NamedTuple):
     def __str__(self) -> str:
         if self.lasts:
             return f"{self.kind}:{self.variant}:{self.lasts}"
-        return self.kind if self.variant == VARIANTS[self.kind][0] else f"{self.kind}:{self.variant}"
+        return self.kind if self.variant == KINDS[self.kind][0] else f"{self.kind}:{self.variant}"
 
 
 class Shape(NamedTuple):
@@ -76,13 +104,16 @@ def parse(text: str) -> list[Step]:
     steps = []
     for word in text.split():
         kind, variant, lasts = (*word.split(":", 2), "", "")[:3]
-        if kind not in VARIANTS:
-            raise ValueError(f"{word}: the steps are {', '.join(VARIANTS)}")
-        if variant not in ("", *VARIANTS[kind]):
-            raise ValueError(f"{word}: the variants of {kind} are {', '.join(VARIANTS[kind])}")
+        if kind not in KINDS:
+            raise ValueError(f"{word}: the steps are {', '.join(KINDS)}")
+        if KINDS[kind] == ("NUMBER",):
+            if not variant.isdecimal() or int(variant) > MAX_DAYS:
+                raise ValueError(f"{word}: {kind} takes a number of days up to {MAX_DAYS}, such as {kind}:7")
+        elif variant not in ("", *KINDS[kind]):
+            raise ValueError(f"{word}: the variants of {kind} are {', '.join(KINDS[kind])}")
         if lasts and not (kind == "outage" and lasts.isdecimal()):
             raise ValueError(f"{word}: only an outage has a third part, the number of steps that it lasts")
-        steps.append(Step(kind, variant or VARIANTS[kind][0], int(lasts or kind == "outage")))
+        steps.append(Step(kind, variant or KINDS[kind][0], int(lasts or kind == "outage")))
     return steps
 
 
@@ -111,15 +142,20 @@ def draw(seed: int, length: int) -> list[Step]:
     return [step(kind) for kind in kinds]
 
 
+def is_aged(steps: Sequence[Step]) -> bool:
+    """Return whether the steps need the aged shape."""
+    return any(step.kind in AGED_VARIANTS for step in steps)
+
+
 def shape_of(steps: Sequence[Step]) -> Shape:
     """Return the smallest installations on which every step has an effect."""
     sizes, active = [1, 0], 0
     for step in steps:
-        if step.kind in ("switch", "takeover") or step.variant in ("standby", "sites"):
+        if step.kind in ("switch", "takeover") or step[:2] in (("copy", "standby"), ("restart", "sites")):
             sizes[1] = max(sizes[1], 1)
         if step.kind in ("switch", "takeover"):
             active = 1 - active
-        if step.kind in ("failover", "unlock"):
+        if step.kind in ("failover", "unlock", "interrupt", "clone", "measure"):
             sizes[active] = 3
     return Shape(*sizes)
 

@@ -59,8 +59,7 @@ class Steps:
             log(f"=== step {self.index + 1}: {step}")
             world.write()
             self._take_snapshots()
-            getattr(self, step.kind)(step.variant)
-            checks.after_step(world)
+            self._run_step(step)
             if step.kind == "outage":
                 outage_ends = self.index + step.lasts
             if self.index == outage_ends:
@@ -68,6 +67,10 @@ class Steps:
         self.index = len(self._steps)
         log("=== final checks")
         checks.at_end(world)
+
+    def _run_step(self, step: Step) -> None:
+        getattr(self, step.kind)(step.variant)
+        checks.after_step(self._world)
 
     def _take_snapshots(self) -> None:
         site = self._world.active
@@ -352,7 +355,7 @@ class Steps:
             "segment": rf" GET [^?]*/{segment}-",
             "backups": rf" (PUT|POST) [^?]*/backup/{checks.LINEAGE}/{checks.LABEL}/",
         }
-        bucket.refuse(patterns[variant])
+        bucket.change(refused=patterns[variant])
         world.outage = variant
         if variant == "segment":
             world.write(ends_segment=True)

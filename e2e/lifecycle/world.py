@@ -53,7 +53,6 @@ class World:
     def __init__(self, shape: Shape, settings: dict[str, Any], limit_s: float) -> None:
         self.limit_s = limit_s
         namespaces.create_bridge()
-        bucket.refuse("")
         namespaces.fork(_serve)
         self.sites = [
             Installation(name, number, size, cluster=name, namespace=NAMESPACE, settings=settings | site)
@@ -87,7 +86,7 @@ class World:
         """Make the bucket work again."""
         if self.outage:
             log("the outage ends")
-            bucket.refuse("")
+            bucket.change(refused="")
             self.outage = ""
 
     def until(

@@ -2,6 +2,7 @@
 
 import importlib
 import threading
+import time
 from dataclasses import replace
 from itertools import pairwise, product
 from pathlib import Path
@@ -11,8 +12,19 @@ import pytest
 import ha
 from e2e.lifecycle import poolers
 from e2e.lifecycle.ledger import Ledger, Violation
-from e2e.lifecycle.scaled_down import SHORTER, SMALL_SEGMENTS
-from e2e.lifecycle.sequences import NAMED, PAIRS, VARIANTS, draw, parse, shape_of, shrink, spell
+from e2e.lifecycle.scaled_down import HOURLY, SHORTER, SMALL_SEGMENTS
+from e2e.lifecycle.sequences import (
+    AGED,
+    NAMED,
+    PAIRS,
+    VARIANTS,
+    draw,
+    is_aged,
+    parse,
+    shape_of,
+    shrink,
+    spell,
+)
 from ha.commands.client_access import access_problems, with_checks
 
 A, AB, AC = frozenset("a"), frozenset("ab"), frozenset("ac")
@@ -31,14 +43,21 @@ def test_consecutive_seeds_cover_every_ordered_pair_and_every_variant(first):
 
 
 def test_a_printed_sequence_is_read_back_unchanged():
-    for steps in [*(draw(seed, 12) for seed in range(50)), *map(parse, NAMED.values())]:
+    for steps in [*(draw(seed, 12) for seed in range(50)), *map(parse, (NAMED | AGED).values())]:
         assert parse(spell(steps)) == steps
 
 
-@pytest.mark.parametrize("text", ["explode", "backup:twice", "backup:full:2", "outage:all:long"])
+@pytest.mark.parametrize(
+    "text", ["explode", "backup:twice", "backup:full:2", "outage:all:long", "day", "day:366"]
+)
 def test_an_unknown_step_is_refused(text):
     with pytest.raises(ValueError, match=text):
         parse(text)
+
+
+def test_only_the_aged_sequences_get_a_moved_clock():
+    assert all(is_aged(parse(text)) for text in AGED.values())
+    assert not any(map(is_aged, [*map(parse, NAMED.values()), *(draw(seed, 12) for seed in range(50))]))
 
 
 @pytest.mark.parametrize(
@@ -97,6 +116,8 @@ def test_a_backup_has_a_state_of_its_own_time(ledger, found, is_right):
 def test_what_the_test_scales_down_exists_in_the_product():
     for module, constants in SHORTER.items():
         assert constants.keys() <= vars(importlib.import_module(module)).keys()
+    for module in HOURLY:
+        assert importlib.import_module(module).time is time
     for name, text, _ in SMALL_SEGMENTS:
         assert Path(ha.__path__[0], name).read_text().count(text) == 1
 
