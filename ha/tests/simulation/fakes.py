@@ -352,7 +352,7 @@ class DeclaredSource:
     api = Inert()
 
     def __init__(self, *_: Any, **__: Any) -> None:
-        self.now = SimpleNamespace(instances=None, parameters={})
+        self.now = SimpleNamespace(instances=None, parameters={}, growth=None)
 
     def refresh(self) -> None:
         """Read the settings."""
