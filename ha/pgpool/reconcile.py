@@ -270,10 +270,12 @@ def _primary(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
     wanted = next((b for b in view if b.name == name), None)
     if wanted is None:
         return
+    # A restart fails logins, so only a view that was read after the time limit may cause one.
+    age_s = facts.view_age_s
     if not wanted.attached:
         why = f"{name} is the primary, but is {wanted.status} in pgpool"
         # An attach would leave the sessions on another primary open, or wait until pgpool's search times out.
-        after_s = 0.0 if believed or facts.search_left_s > PRIMARY_DOWN_S else PRIMARY_DOWN_S
+        after_s = 0.0 if believed or facts.search_left_s > PRIMARY_DOWN_S else PRIMARY_DOWN_S + age_s
         # This back-off does not grow: no client can write meanwhile, and a new pgpool starts with the primary attached.
         yield Symptom(f"{name} down for long", after_s, Action("restart", why, rule=2), RESTART_PAUSE_S)
         yield Symptom(f"{name} down", 0, _on("attach", wanted, why, 2))
@@ -282,7 +284,7 @@ def _primary(view: View, truth: Node, facts: PoolFacts) -> Iterator[Symptom]:
         yield Symptom(f"{believed.name} stale", 0, _on("detach", believed, why, 1))
     elif believed is None:
         why = f"pgpool has no primary although {name} is attached"
-        yield Symptom("no primary for long", NO_PRIMARY_S, Action("restart", why, rule=3))
+        yield Symptom("no primary for long", NO_PRIMARY_S + age_s, Action("restart", why, rule=3))
         yield from _start_search(view, truth, facts, why)
 
 

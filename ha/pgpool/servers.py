@@ -414,6 +414,7 @@ class Observer:
             silent_s,
             searching=since is None or now - since < self._search_s + SEARCH_EXTRA_S,
             search_left_s=self._memory.search_left_s(self._search_s, now),
+            view_age_s=time.monotonic() - self._viewed_at if view else 0.0,
             doubt=self._names.dns_is_failing,
             avoided=avoided,
             moved=tuple(n for n, old in addresses.items() if now_at[n] and now_at[n] != old),

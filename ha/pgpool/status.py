@@ -110,6 +110,7 @@ class PoolFacts:
     believed: pgpool's primary in the last view that could be read.
     members: the number of voting instances with which pgpool was started.
     search_left_s: for how long pgpool's search for a primary will go on unless it finds one; 0 without a search.
+    view_age_s: seconds since the view was read. On a busy node, the queries after it can take seconds.
     """
 
     view: tuple[Backend, ...] | None
@@ -125,6 +126,7 @@ class PoolFacts:
     believed: str = ""
     members: int = 0
     search_left_s: float = 0.0
+    view_age_s: float = 0.0
 
     @property
     def truth(self) -> Node | None:

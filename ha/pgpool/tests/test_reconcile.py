@@ -345,3 +345,11 @@ def test_pgpool_follows_the_number_of_voting_instances(
 def test_a_pooler_configured_for_three_finds_a_primary_on_the_fifth_instance() -> None:
     servers = tuple(replace(one, upstream="postgres-4") for one in nodes("S2 S2 S2"))
     assert after(0, PoolFacts(view("d s s"), servers, members=3)).do == "resize"
+
+
+@pytest.mark.parametrize(("backends", "limit_s"), [("s d d", 4), ("d s s", 3)])
+def test_a_view_from_before_the_time_limit_causes_no_restart(backends, limit_s):
+    """pgpool may have found the primary while the agent waited for the instances' answers."""
+    facts = PoolFacts(view(backends), nodes("P1 ? ?"), view_age_s=3.0)
+    assert after(limit_s + 2.9, facts).do != "restart"
+    assert after(limit_s + 3, facts).do == "restart"
