@@ -18,7 +18,6 @@ from cluster.importer.delivery import Delivery, repository
 from cluster.importer.draft import Draft
 from cluster.importer.files import chart_folder, release_in
 from cluster.importer.migration_folder import folder_of, printed, refuse_foreign, write_folder
-from cluster.importer.next_steps import TWO_PRIMARIES
 from cluster.importer.old_chart import LocalChart, read_chart
 from cluster.importer.release import CHART, Release
 from cluster.importer.report import report
@@ -155,7 +154,7 @@ def _import(args: argparse.Namespace) -> str:
         _write(args.out, content, "w" if args.force else "x")
     if not steps:
         written = [f"wrote {args.out} and {delivery.folder}/", *write_folder(delivery)]
-        steps = [TWO_PRIMARIES, *printed(delivery)]
+        steps = printed(delivery)
     way = (
         explanation(draft.release, PAUSE if draft.value("move.pause") else ONLINE)
         if draft.value("move")

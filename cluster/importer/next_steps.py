@@ -13,11 +13,8 @@ from cluster.importer.release import CHART
 from cluster.importer.step_commands import Commands, quoted, unless
 from synth.settings.published_images import published
 
-__all__ = ["TWO_PRIMARIES", "Section", "steps", "ways_back"]
+__all__ = ["Section", "steps", "ways_back"]
 
-TWO_PRIMARIES = (
-    "Warning: these steps are still being tested with Bitnami's chart. Take a dump of the old database first."
-)
 CHART_ADDRESS = f"oci://registry-1.docker.io/bitnamicharts/{CHART}"
 Part = str | list[str]
 
