@@ -331,7 +331,8 @@ def test_restores_get_space_and_the_setting_can_be_lowered_and_removed(db: Growi
             lambda: db.as_client(count), lambda seen: seen == str(900 * ROWS_PER_MB), within=DEADLINES.healthy
         )
 
-    single = "postgres.nodes=1", "backup.size=512Mi"
+    # The files of a tmpfs volume count as the container's memory.
+    single = "postgres.nodes=1", "backup.size=512Mi", "postgres.resources.memory_limit=6Gi"
     patch(db.kubectl, "storageclass", NAMESPACE, {"allowVolumeExpansion": True})
     db.apply(*single, "storage.max_size=4Gi")
     db.healthy_primary()
