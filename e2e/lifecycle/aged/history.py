@@ -28,11 +28,12 @@ COLD_TABLES = tuple(
     statement
     for name in (f"public.cold_{number}" for number in range(4))
     for statement in (
-        f"CREATE TABLE {name} AS SELECT sha512(int4send(n)) FROM generate_series(1, 40000) n",
+        f"CREATE TABLE {name} WITH (autovacuum_enabled = off, vacuum_truncate = off) "
+        "AS SELECT sha512(int4send(n)) FROM generate_series(1, 40000) n",
         f"VACUUM (FREEZE, ANALYZE) {name}",
     )
 )
-"""These make a full backup much larger than an incremental one, and give it several files."""
+"""These make a full backup much larger than an incremental one, and give it several files. They never change."""
 UNVACUUMABLE = (
     "CREATE FUNCTION public.summary(integer) RETURNS integer IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END'",
     "CREATE TABLE public.unvacuumable (number integer) WITH (fillfactor = 10)",
