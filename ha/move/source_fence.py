@@ -159,17 +159,22 @@ def terminate_all(scope: Scope, admin: Session, name: str, databases: Collection
         raise MoveError("a session on the source does not exit")
 
 
+def _terminated(scope: Scope, admin: Session, pids: list[int]) -> bool:
+    """Terminate these sessions, and return whether they have exited within WAIT_S."""
+    return not pids or scope.wait(lambda: not admin.rows(TERMINATE_THESE, (pids,)), WAIT_S)
+
+
 def terminate_present(scope: Scope, admin: Session, name: str, databases: Collection[str]) -> None:
     """Terminate the clients' sessions in these databases but the move's. Their clients may log in again at once."""
     pids = admin.column(PRESENT, (list(databases), name))
-    if pids and not scope.wait(lambda: not admin.rows(TERMINATE_THESE, (pids,)), WAIT_S):
+    if not _terminated(scope, admin, pids):
         raise MoveError("a client's session does not exit")
 
 
 def terminate_probes(scope: Scope, admin: Session, name: str, role: str, databases: Collection[str]) -> None:
     """Terminate the probes' sessions, which may be a superuser's. Those that begin later are read-only by default."""
     pids = admin.column(PROBES, (role, list(databases), name))
-    if pids and not scope.wait(lambda: not admin.rows(TERMINATE_THESE, (pids,)), WAIT_S):
+    if not _terminated(scope, admin, pids):
         raise MoveError(f"a session of {role} on the source does not exit")
 
 
