@@ -12,6 +12,7 @@ from cluster.operations.installation import Installation
 from cluster.settings import Settings
 from cluster.shell import Shell
 from kube_flask.typed import typed
+from synth import passphrase
 
 OTHER_CLUSTERS = "for a cluster of your own, add --context NAME"
 
@@ -111,8 +112,4 @@ def print_next_steps(settings: Settings, console: Console) -> None:
         soft_wrap=True,
     )
     if secret := manifests.backup_secret(manifests.folder(settings)):
-        console.print(
-            "\n[bold]Store the backup passphrase outside the cluster:[/] backups cannot be restored without it.\n"
-            f"  {kubectl} get secret {secret} -o jsonpath='{{.data.password}}' | base64 -d; echo",
-            soft_wrap=True,
-        )
+        console.print(f"\n{passphrase.reminder(kubectl, secret)}", soft_wrap=True, markup=False)
