@@ -1,6 +1,13 @@
-"""The reminder to save the backup passphrase, which ends each way of installing."""
+"""The name of the backup passphrase's Secret, and the reminder to save it, which ends each way of installing."""
 
-__all__ = ["reminder"]
+from synth.settings import Settings
+
+__all__ = ["reminder", "secret_name"]
+
+
+def secret_name(settings: Settings) -> str:
+    """Return the name of the Secret with the passphrase that encrypts the backups."""
+    return f"{settings.secret}-backup"
 
 
 def reminder(kubectl: str, secret: str) -> str:

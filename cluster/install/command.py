@@ -22,7 +22,7 @@ from cluster.shell import Shell, StepFailed
 from cluster.steps import Step, run_steps
 from kube_flask.typed import typed
 from synth import passphrase
-from synth.constructs import backup_config, role_secrets
+from synth.constructs import role_secrets
 from synth.output import write
 from synth.settings import Images
 from synth.settings import Settings as Platform
@@ -172,7 +172,7 @@ def how_to_connect(platform: Platform, installation: Installation) -> str:
     if platform.backup.kind == "none":
         lines.append("There are no backups: set backup.kind.")
     else:
-        lines += ["", passphrase.reminder(kubectl, backup_config.secret_name(platform))]
+        lines += ["", passphrase.reminder(kubectl, passphrase.secret_name(platform))]
     return "\n".join(lines)
 
 

@@ -8,6 +8,7 @@ from typing import Any
 from cdk8s_plus_33 import k8s
 
 from synth.constructs.volumes import mount
+from synth.passphrase import secret_name
 from synth.settings import Settings
 from synth.settings.backup import amazon_region
 
@@ -21,11 +22,6 @@ DEFAULT_REGION = "us-east-1"
 """The region for S3 servers other than AWS, which accept this one if they check it at all."""
 ONLY_FOR_SYNTH = ("endpoint", "credentials", "identity", "size", "max_size", "namespace", "service", "path")
 """The `backup` settings that are not copied into ha.json as they are."""
-
-
-def secret_name(settings: Settings) -> str:
-    """Return the name of the Secret with the passphrase that encrypts the backups."""
-    return f"{settings.secret}-backup"
 
 
 def keys(settings: Settings) -> dict[str, dict[str, str]]:

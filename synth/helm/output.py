@@ -121,11 +121,9 @@ def _index(settings: Settings, manifests: Mapping[str, bytes]) -> dict[str, Any]
 
 def _about_backups(settings: Settings) -> str:
     """Return the paragraph of the chart's notes about backups."""
-    from synth.constructs.backup_config import secret_name
-
     if settings.backup.kind == "none":
         return "There are no backups: set backup.kind in my.yaml."
-    return passphrase.reminder(f"kubectl -n {NAMESPACE}", secret_name(settings))
+    return passphrase.reminder(f"kubectl -n {NAMESPACE}", passphrase.secret_name(settings))
 
 
 def _refuse_foreign(out: Path) -> None:
