@@ -28,6 +28,8 @@ GIVE_UP_S = 12.0
 """After this many seconds, the last attempt to pause begins. The switchover aborts transactions that outlast it."""
 FIRST_S, LAST_S, HURRIED_S = 1.0, 2.0, 0.5
 """How long the first attempt, the last one, and the only one of a hurried switchover wait for open transactions."""
+LATE_S = 0.5
+"""How long past FIRST_S + LAST_S the clients of the paused pooler pods wait for one that has not responded."""
 GAP_S = 0.1
 """The last attempt aborts transactions, so it begins early only if none is older than this."""
 POLL_S = 0.3
@@ -91,7 +93,7 @@ class PgBouncerPause:
         return {*named, *(address for (address,) in self._query(POOLS))}
 
     def _drain(self, pools: Collection[str], *, hurry: bool) -> None:
-        began, has_tried = time.monotonic(), False
+        began, has_tried, left_s = time.monotonic(), False, FIRST_S + LAST_S
         while self._is_primary():
             is_late = hurry or time.monotonic() - began >= GIVE_UP_S
             is_last = is_late or has_tried
@@ -99,17 +101,16 @@ class PgBouncerPause:
             pids = [pid for reply in busy.values() for pid in reply["busy"]]
             young_s = GAP_S if has_tried else FIRST_S
             if is_late or not pids or all(age_s < young_s for (age_s,) in self._query(OLDEST, pids)):
-                self.within_s = HURRIED_S if hurry else LAST_S if is_last else FIRST_S
-                replies = self._call_all("POST", "hold", busy, self.within_s + TIMEOUT_S)
+                self.within_s = min(left_s, HURRIED_S if hurry else LAST_S if is_last else FIRST_S)
+                paused_at = time.monotonic()
+                replies = self._call_all(
+                    "POST", "hold", busy, min(self.within_s + TIMEOUT_S, left_s + LATE_S)
+                )
+                left_s -= time.monotonic() - paused_at
                 left = sorted(pool for pool in busy if not replies.get(pool, {}).get("drained"))
-                if not left or is_last:
-                    rest = f"; open transactions will be aborted at {', '.join(left)}" if left else ""
-                    log.info(
-                        "PgBouncer is paused in %d pooler pods after %.1f s%s",
-                        len(replies),
-                        time.monotonic() - began,
-                        rest,
-                    )
+                # A pooler pod that hangs during the first attempt uses up the time of the second one, too.
+                if not left or is_last or left_s < HURRIED_S:
+                    _log_pause(len(replies), time.monotonic() - began, left)
                     return
                 self.within_s, has_tried = None, True
                 self._call_all("POST", "hold", busy, TIMEOUT_S)
@@ -142,3 +143,8 @@ class PgBouncerPause:
         with ThreadPoolExecutor(max(1, len(pools)), thread_name_prefix="hold") as threads:
             answers = dict(zip(pools, threads.map(one, pools), strict=True))
         return {pool: answer for pool, answer in answers.items() if answer is not None}
+
+
+def _log_pause(paused: int, after_s: float, undrained: Collection[str]) -> None:
+    rest = f"; open transactions will be aborted at {', '.join(undrained)}" if undrained else ""
+    log.info("PgBouncer is paused in %d pooler pods after %.1f s%s", paused, after_s, rest)

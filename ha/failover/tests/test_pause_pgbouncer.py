@@ -76,6 +76,21 @@ def test_clients_wait_for_at_most_3_s_beside_a_session_that_never_stops(settings
         assert sum(filter(None, pools.requested)) <= 3
 
 
+@pytest.mark.parametrize("hangs_in", [{1}, {2}, {1, 2}])
+def test_a_pooler_pod_that_hangs_in_a_pause_does_not_prolong_it(settings, monkeypatch, hangs_in):
+    pools, waits_s = Pools(settings, monkeypatch, 999.0), []
+
+    def call_all(method, path, addresses, timeout_s):
+        if path == "hold" and pools.within_s:
+            waits_s.append(timeout_s if len(waits_s) + 1 in hangs_in else pools.within_s)
+            pools.now += waits_s[-1]
+        return {"a": {"busy": [], "drained": False}}
+
+    monkeypatch.setattr(pools, "_call_all", call_all)
+    with pools.paused():
+        assert 3 <= sum(waits_s) <= 3.5
+
+
 def test_pgbouncer_is_resumed_if_the_primary_stays(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
