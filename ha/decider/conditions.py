@@ -418,7 +418,7 @@ def intact_successor(now: Snapshot) -> str | None:
     intact = [one for one in now.voters.values() if one and one.streaming and not one.why_unfit]
     if len(intact) <= now.quorum.sync_standbys:
         return None
-    return min(intact, key=lambda one: (bool(one.corrupt), one.has_slow_logins, one.name)).name
+    return min(intact, key=lambda one: (bool(one.corrupt), one.login_rank, one.name)).name
 
 
 @timed

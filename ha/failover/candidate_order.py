@@ -24,7 +24,7 @@ SMALL_BACKLOG_BYTES = 1 << 20
 def rank(quorum: Quorum, me: NodeStatus, others: Sequence[NodeStatus]) -> int:
     """Return how many of the other instances are better candidates than this standby.
 
-    A candidate must be able to win. Then one with quick logins is better, then one without replay lag, then one that
+    A candidate must be able to win. Then one with quicker logins is better, then one without replay lag, then one that
     would not soon switch over for corrupt pages or for space, then one with more WAL, and then the lower ordinal.
     """
     voters = [me, *(one for one in others if one.in_recovery and one.whole and _is_voting(quorum, one))]
@@ -32,11 +32,11 @@ def rank(quorum: Quorum, me: NodeStatus, others: Sequence[NodeStatus]) -> int:
     # The status of a standby that still streams is behind the times. Otherwise each of two would rank itself first.
     ends |= {one.name: max(ends[one.name], ends[me.name]) for one in voters if one.streaming}
 
-    def merit(one: NodeStatus) -> tuple[bool, tuple[bool, ...], Position, int]:
+    def merit(one: NodeStatus) -> tuple[bool, tuple[int, ...], Position, int]:
         votes = sum(end <= ends[one.name] for end in ends.values())
         can_win = votes >= min(quorum.needed, len(voters))
         is_short = one.disk_space is not None and one.disk_space.is_short
-        health = not one.has_slow_logins, not _lags(one), not one.corrupt, not is_short
+        health = -one.login_rank, not _lags(one), not one.corrupt, not is_short
         return can_win, health, ends[one.name], -Member(one.name).ordinal
 
     rivals = (one for one in voters if not one.why_unfit and not _has_won(one, me))

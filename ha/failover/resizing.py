@@ -64,9 +64,7 @@ def plan(now: Settings, wanted: Settings, me: NodeStatus, answers: Answers) -> P
     staying = [peer.name for peer in now.peers if peer in wanted.members and peer.name in streaming]
     number = len(wanted.members)
     restarted = [name for name in staying if streaming[name].started_with == number]
-    successor = min(
-        restarted or staying, key=lambda name: (streaming[name].has_slow_logins, name), default=None
-    )
+    successor = min(restarted or staying, key=lambda name: (streaming[name].login_rank, name), default=None)
     absent = [peer for peer in wanted.peers if peer.name not in streaming]
     if newcomers := [peer for peer in absent if peer not in now.members]:
         return _wait_for_newcomer(newcomers[0], me, answers, successor)

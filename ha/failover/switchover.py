@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent.futures import wait
 from contextlib import closing
 from dataclasses import dataclass
@@ -96,23 +96,23 @@ def candidates(
     short: Collection[str] = (),
     large: Collection[str] = (),
     ordinal: int = 0,
-    slow: Collection[str] = (),
+    slow: Mapping[str, int] | None = None,
     slow_flushes: Collection[str] = (),
 ) -> list[str]:
     """Return the streaming standbys, best switchover target first.
 
-    Those with slow logins (`slow`) come last. Before them come those low on disk space or with corrupt pages (`short`),
-    and before these those with higher limits than others (`large`), or with much WAL to replay. Each of these can stop
-    writes, while `slow_flushes` only delay them, and so decide between equals. Ties go to the next ordinal above the
-    primary's, which a rollout has updated already, and else to the lowest, which it reaches last. Any of them will do:
-    a fast shutdown waits until each has flushed all WAL.
+    Those with slow logins come last, in the order of their `login_rank`, which `slow` has. Before them come those low
+    on disk space or with corrupt pages (`short`), and before these those with higher limits than others (`large`), or
+    with much WAL to replay. Each of these can stop writes, while `slow_flushes` only delay them, and so decide between
+    equals. Ties go to the next ordinal above the primary's, which a rollout has updated already, and else to the
+    lowest, which it reaches last. Any of them will do: a fast shutdown waits until each has flushed all WAL.
     """
     able = [r for r in replicas if r.state == "streaming" and wanted in (None, r.name)]
 
     def rank(replica: Replica) -> tuple[int, ...]:
         name, turn = replica.name, (Member(replica.name).ordinal - ordinal) % MAX_VOTERS
         lag_bytes = max(replica.lag_bytes, SMALL_LAG_BYTES)
-        return name in slow, name in short, name in large, lag_bytes, name in slow_flushes, turn
+        return (slow or {}).get(name, 0), name in short, name in large, lag_bytes, name in slow_flushes, turn
 
     return [replica.name for replica in sorted(able, key=rank)]
 
@@ -125,7 +125,7 @@ def checkpoint_holders(
     Those with slow logins come last.
     """
     holders = sorted(
-        (answer.has_slow_logins, answer.name)
+        (answer.login_rank, answer.name)
         for answer in answers
         if answer is not None
         and answer.role == "standby"
@@ -221,10 +221,9 @@ class Switchover:
     def _candidates(self, wanted: str | None, measured: SlowStandbys) -> list[str]:
         statuses, ordinal = self._answers(), self._settings.self_member.ordinal
         unfit, large = _unfit(statuses), with_higher_limits(statuses)
-        slow = [name for name, status in statuses.items() if status and status.has_slow_logins]
-        return candidates(
-            self._replicas(), wanted, unfit, large, ordinal, [*slow, *measured.logins], measured.flushes
-        )
+        slow = dict.fromkeys(measured.logins, 1)
+        slow |= {name: one.login_rank for name, one in statuses.items() if one and one.has_slow_logins}
+        return candidates(self._replicas(), wanted, unfit, large, ordinal, slow, measured.flushes)
 
     def _answers(self) -> Answers:
         """Return the statuses of the other voting instances. Only they can become primary."""

@@ -51,7 +51,7 @@ from typing import Literal
 from ha.base.failpoints import OFF, Failpoints
 from ha.base.process import back_off_s
 from ha.pgpool.status import Backend, Node, PoolFacts, view_primary
-from ha.postgres.monitoring.status import QUICK_LOGIN_S
+from ha.postgres.monitoring.status import HUNG_LOGIN_S, QUICK_LOGIN_S
 
 __all__ = ["Action", "History", "Symptom", "decide", "pause_s", "remember", "symptoms", "troubled"]
 
@@ -87,8 +87,6 @@ DISCONNECTED_S = 2.5
 """A standby that has sent nothing for this long, and has also lost its replication connection, is frozen or cut off."""
 SLOW_S = 10.0
 """Detach a standby that may still replicate if it has not answered for this long. Its clients have waited as long."""
-HUNG_LOGIN_S = 10.0
-"""Rule 14: a login that takes this long hangs. A lock that blocks all instances has shown on the primary by then."""
 RESTARTING_S = 3.0
 """Without a primary, a standby that is down gets this long to return: it may be the next primary."""
 LOST_S = 10.0

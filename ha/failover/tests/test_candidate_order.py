@@ -22,6 +22,7 @@ CASES = {
     "a moment's replay is no lag": (0, {"lsn": END - 8, "settled": False}, {}),
     "quick logins": (1, {"login_s": 2.0}, {}),
     "quick logins, despite replay lag and little space": (1, {"login_s": 30.0}, LAGGING | SHORT),
+    "slow logins are better than hanging ones": (1, {"login_s": 30.0}, {"login_s": 2.5}),
     "a busy moment is no slow login": (0, {"login_s": 1.9}, {}),
     "slow logins, but the other one cannot win": (0, AHEAD | {"login_s": 30.0}, {}),
     "no replay lag": (1, LAGGING, {}),

@@ -62,11 +62,12 @@ def test_the_first_target_is_the_streaming_standby_with_the_least_lag(
 
 def test_a_standby_with_slow_logins_comes_after_all_others() -> None:
     replicas = [Replica(f"postgres-{i}", "streaming", "quorum", i) for i in (1, 2)]
-    assert candidates(replicas, None, short=["postgres-2"], slow=["postgres-1"]) == [
+    assert candidates(replicas, None, short=["postgres-2"], slow={"postgres-1": 1}) == [
         "postgres-2",
         "postgres-1",
     ]
-    assert candidates(replicas[:1], None, slow=["postgres-1"]) == ["postgres-1"]
+    assert candidates(replicas[:1], None, slow={"postgres-1": 1}) == ["postgres-1"]
+    assert candidates(replicas, None, slow={"postgres-1": 2, "postgres-2": 1})[-1] == "postgres-1"
 
 
 def test_a_standby_low_on_disk_space_is_the_last_choice() -> None:

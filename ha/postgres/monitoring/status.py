@@ -28,6 +28,7 @@ from ha.quorum.vote import Peer
 
 __all__ = [
     "CLOSED",
+    "HUNG_LOGIN_S",
     "QUICK_LOGIN_S",
     "ROLES",
     "Answers",
@@ -56,6 +57,8 @@ Do not reword it: `ha status` searches for this text in the notes of agents that
 """
 QUICK_LOGIN_S = 2.0
 """A standby whose logins take longer is the last choice for a promotion, and for new readers."""
+HUNG_LOGIN_S = 10.0
+"""A login that takes this long hangs. A lock that blocks all instances has shown on the primary by then."""
 ROLES = ("empty", "starting", "stopped", "standby", "primary")
 
 
@@ -203,6 +206,11 @@ class NodeStatus:
     def has_slow_logins(self) -> bool:
         """Whether new logins are slow or hang. A promotion needs several, and so do the clients after it."""
         return self.login_s >= QUICK_LOGIN_S
+
+    @property
+    def login_rank(self) -> int:
+        """0 if new logins are quick, 1 if they are slow, and 2 if they hang."""
+        return self.has_slow_logins + (self.login_s >= HUNG_LOGIN_S)
 
     @property
     def follows_archive(self) -> bool:
