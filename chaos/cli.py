@@ -35,7 +35,7 @@ from chaos.experiment import (
 )
 from chaos.history import stream
 from chaos.origin import Origin
-from chaos.pairs.plan import draw
+from chaos.pairs.plan import draw, replay_arguments
 from chaos.progress import (
     FOUND,
     INVALID,
@@ -233,6 +233,8 @@ def _replay(context: CommandContext, args: argparse.Namespace) -> int:
     from chaos.faults.plan import plan_of
 
     with _readable(args.history):
+        if pairs := replay_arguments(stream(args.history)):
+            raise ReportError(f"{args.history} is a history of pairs; run `kube-flask chaos pairs {pairs}`.")
         steps = plan_of(stream(args.history))
     if not steps:
         raise ReportError(f"{args.history} holds no fault, so there is nothing to replay.")

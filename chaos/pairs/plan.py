@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from chaos.events import Event, FaultMark, Run
 from chaos.experiment import ExperimentError
 
 OF_STANDBY = ("paused", "slow", "full", "recloning")
@@ -76,3 +77,15 @@ def draw(seed: int, wanted: Sequence[str] = ()) -> list[Round]:
         if events:
             rounds.append(Round(condition, tuple(events), seed))
     return rounds
+
+
+def replay_arguments(events: Iterable[Event]) -> str:
+    """Return the arguments of `chaos pairs` that repeat a history's pairs, or "" for any other history."""
+    seed, pairs = None, []
+    for event in events:
+        match event:
+            case Run():
+                seed = event.seed
+            case FaultMark(action="inject") if event.name.partition(AND)[2] in EVENTS:
+                pairs.append(event.name)
+    return f"--seed {seed} {' '.join(pairs)}" if pairs else ""

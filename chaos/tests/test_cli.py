@@ -6,6 +6,8 @@ import pytest
 
 from chaos import cli
 from chaos.arguments import ON_ANY_TARGET
+from chaos.events import FaultMark, Run
+from chaos.history import History
 from chaos.settings import Settings
 from chaos.targets.dsn import DsnTarget
 from cluster.settings import Settings as ClusterSettings
@@ -132,6 +134,14 @@ def test_judge_rejects_a_file_that_is_not_a_history(
     (tmp_path / "x.jsonl").write_text(text)
     assert cli.main(["judge", str(tmp_path / "x.jsonl")]) == 2
     assert "x.jsonl cannot be checked: it is not a history" in capsys.readouterr().err
+
+
+def test_replay_names_the_command_for_a_history_of_pairs(settings, tmp_path, capsys):
+    with History(tmp_path / "x.jsonl") as history:
+        history.append(Run("r", "pairs-paused", "kind", (), 1, "0.16.0", "", 0.0, seed=7))
+        history.append(FaultMark("paused+reload", "inject", 1.0, on="postgres-0"))
+    assert cli.main(["replay", str(tmp_path / "x.jsonl")]) == 2
+    assert "run `kube-flask chaos pairs --seed 7 paused+reload`" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
