@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from chaos.bench import chart, records, tables
-from chaos.bench.plan import HEADLINE, HEADLINE_RUNS
+from chaos.bench.plan import HEADLINE, HEADLINE_RUNS, NODE_LOCAL
 from chaos.bench.records import Record
 from chaos.files import write_atomically
 from chaos.report.results import ReportError, number
@@ -15,51 +15,95 @@ PAGE, CHART = "benchmark.md", "benchmark.svg"
 PUBLISHED, MANUAL = Path("results", "bench.jsonl"), Path("docs", "how-to", PAGE)
 BEGIN, END = "<!-- bench:begin -->", "<!-- bench:end -->"
 NOTHING = "No benchmark run is recorded; run `make bench`."
+NODE_LOCAL_PAGE = "docs/how-to/node-failure.md#a-pooler-on-each-node"
+SECTIONS = {
+    "Until the last client works again": (tables.recovery,),
+    "Until the first write succeeds": (tables.downtime,),
+    "Cost in CPU, memory and throughput": (
+        tables.idle,
+        tables.throughput,
+        tables.pgpool_cpu,
+        tables.other_cpu,
+    ),
+    "With more data": (tables.size,),
+}
+"""The page's headings, each with its tables."""
+
+
+def _section(heading: str, *parts: str) -> str:
+    """Return the parts under a heading, or nothing if all are empty."""
+    return "\n\n".join([f"### {heading}", *filter(None, parts)]) + "\n\n" if any(parts) else ""
 
 
 def page(shown: Sequence[Record]) -> str:
-    """Return all tables, the conditions, and where Patroni is better."""
-    better = tables.patroni_is_better(shown)
-    parts = [
-        *(
-            make(shown)
-            for make in (
-                tables.recovery,
-                tables.downtime,
-                tables.idle,
-                tables.throughput,
-                tables.pgpool_cpu,
-                tables.other_cpu,
-                tables.size,
-            )
-        ),
-        f"**Patroni is better in:** {'; '.join(better)}." if better else "",
-        tables.conditions(shown),
+    """Return all tables, where Patroni is better, and the conditions."""
+    better = "\n".join(f"- {one}" for one in tables.patroni_is_better(shown))
+    sections = [
+        *(_section(heading, *(make(shown) for make in makers)) for heading, makers in SECTIONS.items()),
+        _section("Where Patroni is better", better),
+        _section("Releases and machines", tables.conditions(shown)),
     ]
-    return "\n\n".join(filter(None, parts)) + "\n"
+    return "".join(sections).removesuffix("\n")
 
 
-def quoted(published: Sequence[Record]) -> list[Record]:
-    """Return the runs of the README's table: those of the newest release that has enough runs in every cell.
+def manual(published: Sequence[Record]) -> str:
+    """Return the manual's results: the comparison of processors, if there are several, and the newest runs."""
+    series = series_by_processor(published)
+    compared = ""
+    if len(series) > 1:
+        runs = [one for own in series for one in own]
+        note = f"Each column is the newest complete series on that processor; {_losses(runs)}"
+        compared = _section("On each processor", tables.by_processor(series), note)
+    return compared + page(records.to_publish(published))
 
-    Until a release has them, these are the newest runs without a code hash.
-    """
-    runs = [one for one in published if one.case in HEADLINE.get(one.stage, ())]
+
+def _complete_series(published: Sequence[Record]) -> list[Record]:
+    """Return the runs of the newest release that has enough runs in every cell of the README's table, or none."""
+    runs = [one for one in published if one.case in HEADLINE.get(one.stage, ()) and one.setup.code]
     for release in sorted({one.setup.release for one in runs}, key=number, reverse=True):
-        shown = records.to_publish([one for one in runs if one.setup.code and one.setup.release == release])
+        shown = records.to_publish([one for one in runs if one.setup.release == release])
         cells = (cell for *_, row in tables.headline_figures(shown) for cell in row)
         if all(len(cell.times) >= HEADLINE_RUNS for cell in cells):
             return shown
-    return records.current([one for one in runs if not one.setup.code])
+    return []
+
+
+def series_by_processor(published: Sequence[Record]) -> list[list[Record]]:
+    """Return the newest complete series of each processor that has one."""
+    processors = sorted({one.setup.processor for one in published})
+    own = ([one for one in published if one.setup.processor == name] for name in processors)
+    return list(filter(None, map(_complete_series, own)))
+
+
+def quoted(published: Sequence[Record]) -> list[Record]:
+    """Return the runs of the README's table: the newest complete series.
+
+    Until a release has one, these are the newest runs without a code hash.
+    """
+    unchecked = [one for one in published if one.case in HEADLINE.get(one.stage, ()) and not one.setup.code]
+    return _complete_series(published) or records.current(unchecked)
+
+
+def _losses(shown: Sequence[Record]) -> str:
+    lost = sum(one.figures.get("lost") or 0 for one in shown)
+    return f"lost writes: {lost:.0f}.{tables.failures(shown)}"
 
 
 def headline(published: Sequence[Record]) -> str:
-    """Return the README's table, and what it was measured on."""
-    shown = quoted(published)
-    lost = sum(one.figures.get("lost") or 0 for one in shown)
-    more = f"[Method, all figures, and where Patroni is better]({MANUAL.as_posix()})."
-    measured = f"Measured on {tables.origin_of(shown)}, with kind; lost writes: {lost:.0f}."
-    return f"{tables.summary(shown)}\n\n{measured}{tables.failures(shown)} {more}\n"
+    """Return the README's tables, each below the release and the processor that it was measured on."""
+    default = quoted(published)
+    local = records.to_publish([one for one in published if one.case in NODE_LOCAL.values()])
+    variants = (
+        ("Default settings", default, tables.summary(default)),
+        (f"[A pooler on each node]({NODE_LOCAL_PAGE})", local, tables.node_local_summary(local)),
+    )
+    parts = [
+        f"**{title}**, measured with kind on {tables.origin_of(shown)}; {_losses(shown)}\n\n{table}\n\n"
+        for title, shown, table in variants
+        if table
+    ]
+    more = f"[The benchmark's page]({MANUAL.as_posix()}) has the method, all figures, and where Patroni is better."
+    return f"{''.join(parts)}{more}\n"
 
 
 def write(shown: Sequence[Record], folder: Path) -> str:
@@ -82,7 +126,7 @@ def publish(new: Sequence[Record], root: Path) -> None:
     merged = known + [one for one in new if one not in known]
     if not (shown := records.to_publish(merged)):
         raise ReportError(NOTHING)
-    texts = {root / MANUAL: between_markers(root / MANUAL, page(shown))}
+    texts = {root / MANUAL: between_markers(root / MANUAL, manual(merged))}
     if tables.summary(quoted(merged)):
         texts[root / "README.md"] = between_markers(root / "README.md", headline(merged))
     if compared := tables.comparisons(shown):

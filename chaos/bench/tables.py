@@ -19,6 +19,7 @@ from chaos.bench.plan import (
     HEADLINE,
     IDLE,
     LOADS,
+    NODE_LOCAL,
     OURS,
     OUTAGE,
     OVERHEAD,
@@ -168,6 +169,29 @@ def summary(records: Sequence[Record]) -> str:
         if all(cell.times for cell in cells)
     ]
     return table(("fault", "median / maximum (runs)", OURS, PATRONI), rows)
+
+
+def node_local_summary(records: Sequence[Record]) -> str:
+    """Return the README's rows with a pooler on each node. Patroni has no pooler, and so no column."""
+    rows = []
+    for name, local in NODE_LOCAL.items():
+        _, sessions, _ = _by_kind(records, local, OURS)
+        figures = {
+            "recovery time": Cell(recovery_times(records, local, OURS)),
+            "recovery time of open sessions": Cell(sessions),
+            "slowest operation when the node returns": _at_return(records, local, OURS),
+        }
+        rows += [(CASES[name].title, figure, str(cell)) for figure, cell in figures.items() if cell.times]
+    return table(("fault, with a pooler on each node", "median / maximum (runs)", OURS), rows)
+
+
+def by_processor(series: Sequence[Sequence[Record]]) -> str:
+    """Return the medians of the README's table side by side, from one complete series for each processor."""
+    rows = [
+        (*row[0][:2], *(" / ".join(_median(cell.times) for cell in cells) for *_, cells in row))
+        for row in zip(*map(headline_figures, series), strict=True)
+    ]
+    return table(("fault", f"median, {OURS} / {PATRONI}", *map(origin_of, series)), rows)
 
 
 def downtime(records: Sequence[Record]) -> str:
@@ -333,7 +357,7 @@ def each_once(texts: Iterable[str]) -> str:
 
 
 def conditions(records: Sequence[Record]) -> str:
-    """Return the sentences that state the versions, the machine, the commands and what went wrong."""
+    """Return the text that states the versions, the machine, the commands and what went wrong."""
     setups = [one.setup for one in records]
     # A command that resumed a series repeats the whole series, so the earlier commands are left out.
     commands = {*{(one.setup, one.stage, one.case): one.command for one in records}.values()}
@@ -344,11 +368,11 @@ def conditions(records: Sequence[Record]) -> str:
         f"{f' and {PATRONI} {peers}' if peers else ''} on kind."
         f" Measured with {how}."
     )
-    return f"{text} Stages: {origins(records)}.{failures(records)}"
+    return f"{text}{failures(records)}\n\n{origins(records)}"
 
 
 def origins(records: Sequence[Record]) -> str:
-    """Name the origin of each stage, and of each case if those differ within a stage."""
+    """Return a table with the origin of each stage, and of each case if those differ within a stage."""
     cases: dict[tuple[str, str], list[Record]] = {}
     for one in records:
         cases.setdefault((one.stage, one.case), []).append(one)
@@ -360,7 +384,8 @@ def origins(records: Sequence[Record]) -> str:
     def name(one: Record) -> str:
         return f"{one.stage} `{one.case}`" if origins_by_stage[one.stage] > 1 else one.stage
 
-    return "; ".join(f"{each_once(map(name, group))} on {origin}" for origin, group in groups.items())
+    rows = [(each_once(map(name, group)), origin) for origin, group in groups.items()]
+    return table(("stage", "measured on"), rows)
 
 
 def failures(records: Sequence[Record]) -> str:

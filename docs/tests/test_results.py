@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from chaos.bench import records, report
+from chaos.bench import report
 from chaos.code_hash import REGENERATE
 from chaos.experiment import load, names
 from chaos.report import results_page
@@ -24,7 +24,7 @@ def test_the_readme_shows_the_recorded_runs():
 
 
 def test_the_benchmark_and_results_pages_show_the_recorded_runs():
-    assert has(report.MANUAL, report.page(records.to_publish(RECORDED.bench))), REMEDY
+    assert has(report.MANUAL, report.manual(RECORDED.bench)), REMEDY
     text = (ROOT / "docs/reference/results.md").read_text()
     experiments = {name: load(name) for name in names()}
     assert text == results_page.page(RECORDED.experiments, results_page.known(), experiments), REMEDY

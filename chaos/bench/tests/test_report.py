@@ -37,7 +37,8 @@ def test_an_invalid_run_counts_only_with_its_lost_writes():
         in text
     )
     assert "Invalid runs, which were repeated: 1. **Failed checks:** lost (kube-flask, pod-lost)." in text
-    assert "`make bench`. Stages: downtime on release 1.2.0 (Test CPU, 2 cores)." in text
+    assert "Measured with `make bench`." in text
+    assert "| downtime | release 1.2.0 (Test CPU, 2 cores) |" in text
     assert "**Failed checks:** lost" in report.headline([*BOTH, invalid])
     of_newer_code = replace(invalid, setup=replace(SETUP, code="new"))
     assert "**Failed checks:** lost" in report.page(records.current([*BOTH, of_newer_code]))
@@ -69,9 +70,13 @@ def test_the_page_says_where_patroni_is_better():
             ),
         ]
     )
-    better = "write downtime (primary's node cut off); idle CPU; read-only throughput through the Service."
-    at_return = "slowest operation when the node returns (primary's node cut off)"
-    assert f"**Patroni is better in:** {at_return}; {better}" in text
+    assert text.split("### Where Patroni is better\n\n")[1].split("\n\n")[0].splitlines() == [
+        "- slowest operation when the node returns (primary's node cut off)",
+        "- write downtime (primary's node cut off)",
+        "- idle CPU",
+        "- read-only throughput through the Service",
+    ]
+    assert "### With more data" not in text
     assert "| read-only | 1,000 | 600 | 450 | 500 | 990 | 0.60 | 0.90 | 1 |" in text
 
 
@@ -81,25 +86,52 @@ def test_only_runs_of_one_code_hash_are_mixed_across_processors(code, is_mixed):
     assert records.current(both) == (both if is_mixed else both[1:])
 
 
-def test_the_readme_quotes_the_newest_complete_release():
-    figures = {
-        DOWNTIME: {"downtime": 1},
-        RECOVERY: {"outage.http": 3, "outage.sessions": 9, "return.slowest": 5, "return.failed": 2},
-    }
+def complete_series(downtime=1, **setup):
+    """Return ten runs for each cell of the README's table. Patroni's downtime is twice kube-flask's."""
+    recovery = {"outage.http": 3, "outage.sessions": 9, "return.slowest": 5, "return.failed": 2}
     cells = [
-        (case, who, figures[stage], stage)
+        (case, who, {"downtime": downtime * factor} if stage == DOWNTIME else recovery, stage)
         for stage in HEADLINE
         for case in HEADLINE[stage]
-        for who in (OURS, PATRONI)
+        for who, factor in ((OURS, 1), (PATRONI, 2))
     ]
-    setups = replace(SETUP, code="a", commit="a" * 40), replace(SETUP, code="b", release="1.3.0")
-    first, second = ([record(*cell, setup) for cell in cells * 10] for setup in setups)
+    return [record(*cell, replace(SETUP, **setup)) for cell in cells * 10]
+
+
+def test_the_readme_quotes_the_newest_complete_release():
+    first, second = complete_series(code="a", commit="a" * 40), complete_series(code="b", release="1.3.0")
     assert report.quoted([*BOTH, *first[1:]]) == BOTH
     text = report.headline([*BOTH, *first, *second[1:]])
     assert "| standby's node cut off | recovery time | 9.00 s / 9.00 s (10) | 9.00 s / 9.00 s (10) |" in text
     assert text.count("(10)") == 18
     assert text.count("errors") == text.count("5.00 s (10); errors: 20") == 4
-    assert "Measured on release 1.2.0, commit `aaaaaaaa` (Test CPU, 2 cores)" in text
+    assert "on release 1.2.0, commit `aaaaaaaa` (Test CPU, 2 cores)" in text.splitlines()[0]
+    assert "pooler on each node" not in text
+
+
+def test_the_readmes_rows_with_a_pooler_on_each_node_name_their_own_origin():
+    figures, other = {"outage.http": 4, "outage.sessions": 0, "lost": 1}, replace(SETUP, processor="Other")
+    local = record(NODE_LOCAL["standby-node-cut"], OURS, figures, RECOVERY, replace(other, release="1.3.0"))
+    default, rest = report.headline([*complete_series(code="a"), local]).split("A pooler on each node")
+    assert "release 1.2.0 (Test CPU, 2 cores); lost writes: 0." in default
+    assert "release 1.3.0 (Other); lost writes: 1." in rest
+    assert [line for line in rest.splitlines() if line.startswith("| standby")] == [
+        "| standby's node cut off | recovery time | 4.00 s / 4.00 s (1) |",
+        "| standby's node cut off | recovery time of open sessions | 0.00 s / 0.00 s (1) |",
+    ]
+
+
+def test_the_manual_compares_the_newest_complete_series_of_each_processor():
+    older = complete_series(7, code="a", processor="Fast", release="1.1.0")
+    fast, slow = (
+        complete_series(1, code="b", processor="Fast"),
+        complete_series(3, code="c", processor="Slow"),
+    )
+    unfinished = complete_series(8, code="d", processor="Third")[1:]
+    text = report.manual([*older, *fast, *slow, *unfinished])
+    assert "| median, kube-flask / Patroni | release 1.2.0 (Fast) | release 1.2.0 (Slow) |\n" in text
+    assert "| postmaster killed | write downtime | 1.00 s / 2.00 s | 3.00 s / 6.00 s |\n" in text
+    assert "On each processor" not in report.manual([*older, *fast, *unfinished])
 
 
 @pytest.mark.parametrize(
