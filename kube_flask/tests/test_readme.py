@@ -25,6 +25,8 @@ ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
 BLOCKS = re.findall(r"^```(\w*)\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
 [MY_YAML] = [text for language, text in BLOCKS if language == "yaml"]
+NO_COMMANDS = "yaml", "text"
+"""The languages of settings and of sample output."""
 TIMEOUT_S = 300
 
 CLONE = "git clone ADDRESS-OF-THIS-REPOSITORY kube-flask", "cd kube-flask"
@@ -108,7 +110,7 @@ def clone(tmp_path: Path) -> Clone:
 
 
 def test_every_command_in_the_readme_is_covered_here():
-    lines = [line for language, text in BLOCKS if language != "yaml" for line in text.splitlines()]
+    lines = [line for language, text in BLOCKS if language not in NO_COMMANDS for line in text.splitlines()]
     commands = {line.partition(" #")[0].strip() for line in lines}
     assert commands == {*CLONE, *MAKE, CDK8S, PIPX, INIT, IMAGES, DEPLOY, *E2E, GKE_UP, GKE_CHAOS, GKE_DOWN}
     assert not re.search(r"^ {4}\S", README, re.MULTILINE), "an indented code block would not be tested"
