@@ -22,7 +22,7 @@ from chaos.origin import Origin
 from chaos.progress import Progress, RunError
 from chaos.report.results import Result, Series, add, lines, of_verdict, unique, verdict_path
 from chaos.run import run_experiment
-from chaos.targets.target import Target, TargetError
+from chaos.target import Target, TargetError
 
 MAX_CONSECUTIVE_INVALID = 3
 """Give up after this many consecutive invalid runs: the machine is too busy, or a fault cannot be healed."""

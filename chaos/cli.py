@@ -50,7 +50,7 @@ from chaos.progress import (
 from chaos.report.results import ReportError, series_of
 from chaos.run import check, described, run_experiment, served
 from chaos.settings import Settings, SettingsError, exclusive_lock, from_environment
-from chaos.targets.target import HasDisks, Target, TargetError
+from chaos.target import HasDisks, Target, TargetError
 from cluster.signals import interrupted_by_signals
 from kube_flask.typed import typed
 

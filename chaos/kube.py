@@ -36,7 +36,7 @@ from lightkube.resources.policy_v1 import PodDisruptionBudget
 from lightkube.types import PatchType
 
 from chaos.events import Budget
-from chaos.targets.target import TargetError
+from chaos.target import TargetError
 
 MANAGER = "kube-flask-chaos"
 TIMEOUT_S = 5.0

@@ -32,9 +32,9 @@ from chaos.history import stream
 from chaos.progress import SILENT, Progress
 from chaos.run import check, recording, recover
 from chaos.settings import Settings, SettingsError
+from chaos.target import RestoreFailed, Target, TargetError, wait_until
 from chaos.targets.health import STATUS
 from chaos.targets.kind import KindTarget
-from chaos.targets.target import RestoreFailed, Target, TargetError, wait_until
 from cluster.images.builder import loaded_tags
 from cluster.settings import Settings as ClusterSettings
 from cluster.shell import Shell, StepFailed

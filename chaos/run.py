@@ -28,7 +28,7 @@ from chaos.experiment import Experiment, ExperimentError, FaultStep
 from chaos.history import History, stream
 from chaos.observers.watch import HealthObserver, Running, Watch, health_problems
 from chaos.progress import HEAL, SILENT, Progress, RunError, while_healing
-from chaos.targets.target import (
+from chaos.target import (
     MARK,
     BulkWork,
     Fault,

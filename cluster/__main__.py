@@ -12,9 +12,9 @@ from typing import Any
 from rich.console import Console
 
 from cluster import my_yaml
+from cluster.deploy import command as deploy
 from cluster.gke import cli as gke
 from cluster.images import builder, packages, publish
-from cluster.install import command as deploy
 from cluster.kind import down, status, up_steps
 from cluster.offline import sources
 from cluster.operations import grow_volumes, installation, partial_restore, restore_names, rotate_passwords

@@ -22,8 +22,8 @@ from chaos.experiment import SHARE_TESTED, Experiment, load
 from chaos.history import stream
 from chaos.observers.kubernetes import LOGS_S
 from chaos.run import Recording, recording
+from chaos.target import TargetError
 from chaos.targets.kind import KindTarget
-from chaos.targets.target import TargetError
 from cluster.images import builder
 from cluster.settings import PRESETS, Settings, cache_dir, for_preset
 from cluster.shell import StepFailed

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from chaos.deadlines import DEADLINES
-from cluster.install import admission, objects
-from cluster.install.tests.test_trusted_ca import INTERMEDIATE
+from cluster.deploy import admission, objects
+from cluster.deploy.tests.test_trusted_ca import INTERMEDIATE
 from cluster.kubectl import Kubectl as PlainKubectl
 from cluster.manifests import documents
 from cluster.settings import Settings

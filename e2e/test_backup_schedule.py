@@ -4,7 +4,7 @@ import pytest
 
 from chaos.targets.kind import KindTarget
 from cluster import manifests
-from cluster.deploy import APPLY
+from cluster.kind.apply import APPLY
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary

@@ -9,9 +9,9 @@ from contextlib import contextmanager
 import pytest
 import requests
 
+from chaos.target import MARK
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
-from chaos.targets.target import MARK
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pgpool_endpoints, pod_uids, primary, psql, query, wait_healthy

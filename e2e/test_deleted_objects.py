@@ -11,7 +11,7 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from cluster.deploy import APPLY
+from cluster.kind.apply import APPLY
 from cluster.manifests import folder
 from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared

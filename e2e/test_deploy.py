@@ -10,8 +10,8 @@ import yaml
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from cluster.deploy import APPLY
 from cluster.images import builder
+from cluster.kind.apply import APPLY
 from cluster.manifests import PREFIX, folder
 from cluster.settings import Settings
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from chaos.targets.kind import KindTarget
-from cluster.deploy import APPLY
+from cluster.kind.apply import APPLY
 from cluster.manifests import folder
 from cluster.operations.installation import SAVED_STATEFUL_SET
 from cluster.settings import Settings

@@ -12,7 +12,7 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from cluster.deploy import APPLY
+from cluster.kind.apply import APPLY
 from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
 from e2e.support.http_writers import assert_all_served, with_http_writers

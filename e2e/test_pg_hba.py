@@ -9,7 +9,7 @@ import pytest
 
 from chaos.targets.kind import KindTarget
 from cluster import manifests
-from cluster.deploy import APPLY
+from cluster.kind.apply import APPLY
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, pgpool_endpoints, pod_uids, primary, psql, switch_over, wait_healthy

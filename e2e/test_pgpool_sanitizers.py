@@ -14,8 +14,8 @@ import pytest
 
 from chaos.targets.kind import KindTarget
 from cluster import manifests
-from cluster.deploy import APPLY
 from cluster.kind import load_images
+from cluster.kind.apply import APPLY
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.pgpool_sandbox.reports import reports

@@ -9,7 +9,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster import manifests
-from cluster.deploy import APPLY
+from cluster.kind.apply import APPLY
 from cluster.settings import Settings
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, since_now

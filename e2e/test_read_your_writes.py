@@ -12,8 +12,8 @@ import pytest
 
 from chaos.experiment import load
 from chaos.run import recover
+from chaos.target import MARK
 from chaos.targets.kind import KindTarget
-from chaos.targets.target import MARK
 from e2e.conftest import MULTI_NODE, Measured, Recorded
 from e2e.support.kubectl import Kubectl
 

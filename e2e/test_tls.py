@@ -20,7 +20,7 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
 from cluster import manifests
-from cluster.deploy import APPLY
+from cluster.kind.apply import APPLY
 from cluster.settings import Settings
 from e2e.clients.page import sections
 from e2e.conftest import ROOT, Measured, Recorded

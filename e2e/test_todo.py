@@ -6,8 +6,8 @@ import uuid
 import pytest
 import requests
 
+from chaos.target import MARK
 from chaos.targets.kind import KindTarget
-from chaos.targets.target import MARK
 from cluster.settings import Settings
 
 WAIT_S = 10

@@ -10,10 +10,11 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.experiment import load
+from chaos.target import TargetError
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
-from chaos.targets.target import TargetError
-from cluster import deploy, manifests
+from cluster import manifests
+from cluster.kind import apply as deploy
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from e2e.clients.declared import names

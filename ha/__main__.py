@@ -105,7 +105,7 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
 
             return prove(settings)
         case "store":
-            from ha.backup.s3_server_main import main as store
+            from ha.backup.s3.s3_server_main import main as store
 
             return store(settings)
         case hook:

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from chaos.targets.target import wait_until
+from chaos.target import wait_until
 from cluster.signals import signals_deferred
 
 CLEAN_UP_S = 600.0

@@ -29,7 +29,7 @@ from chaos.code_hash import REGENERATE, deployed_code
 from chaos.origin import Origin
 from chaos.progress import FOUND, PASSED, Progress
 from chaos.settings import Settings, exclusive_lock
-from chaos.targets.target import TargetError
+from chaos.target import TargetError
 from cluster.kubectl import Kubectl, KubectlError
 
 

@@ -12,9 +12,9 @@ from chaos.bench.plan import CPU, DATABASES, LOADS, OURS, RECONNECT, REQUEST
 from chaos.bench.platforms import KubeFlask
 from chaos.bench.session import Outcome, Session, wait_healthy
 from chaos.bench.sql import run_alone
+from chaos.target import TargetError
 from chaos.targets.kubernetes import kube_errors_as
 from chaos.targets.loads import pgbench_load
-from chaos.targets.target import TargetError
 from cluster.kubectl import KubectlError
 from cluster.settings import Settings
 from cluster.shell import StepFailed

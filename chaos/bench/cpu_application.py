@@ -20,8 +20,8 @@ from chaos.bench.session import Outcome, Session, wait_healthy
 from chaos.clients.scheduling import at_once
 from chaos.deadlines import DEADLINES
 from chaos.kube import COMPONENT
+from chaos.target import MARK, TargetError, retry_call
 from chaos.targets.kubernetes import LABELS
-from chaos.targets.target import MARK, TargetError, retry_call
 from cluster.kubectl import Kubectl
 from cluster.settings import Settings
 

@@ -13,10 +13,10 @@ from chaos.bench.platforms import KubeFlask
 from chaos.bench.session import Session, wait_healthy
 from chaos.bench.sql import run_alone
 from chaos.progress import Progress, RunError
-from chaos.targets.target import wait_until
+from chaos.target import wait_until
 from cluster import manifests
-from cluster.deploy import APPLY
 from cluster.images import builder
+from cluster.kind.apply import APPLY
 from cluster.kubectl import Kubectl
 from cluster.settings import Settings
 from cluster.shell import Shell

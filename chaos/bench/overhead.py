@@ -17,8 +17,8 @@ from chaos.bench.session import Outcome, Session, wait_healthy
 from chaos.bench.sql import run_alone
 from chaos.clients.postgres import Endpoint
 from chaos.faults.pods import init_processes, processes_of
+from chaos.target import TargetError
 from chaos.targets.loads import pgbench_load
-from chaos.targets.target import TargetError
 
 SETTLE_S, IDLE_S = 30.0, 60.0
 """The pause after the last load, and the length of an idle measurement."""

@@ -16,8 +16,8 @@ from chaos.bench.session import wait_healthy
 from chaos.deadlines import DEADLINES
 from chaos.kube import Kube
 from chaos.progress import Progress, while_healing
+from chaos.target import TargetError
 from chaos.targets.clients import prepare
-from chaos.targets.target import TargetError
 from cluster import docker
 from cluster.kind import load_images
 from cluster.kubectl import Kubectl, KubectlError

@@ -30,13 +30,13 @@ from chaos.observers.kubernetes import STAMPED, decision_in
 from chaos.observers.on_node import Place
 from chaos.observers.sql import QueryFailed, node_samples
 from chaos.observers.watch import MachineLoad
+from chaos.target import Fault, Load, Observer, TargetError, TargetFacts
 from chaos.targets import clients as stored
 from chaos.targets import health
 from chaos.targets.application_pod import APPLICATION, ApplicationLoad, ApplicationPod, Services
 from chaos.targets.clients import Addresses, Clients, Role
 from chaos.targets.kind import KindTarget, Monitor
 from chaos.targets.kubernetes import KubernetesTarget
-from chaos.targets.target import Fault, Load, Observer, TargetError, TargetFacts
 
 WORKLOAD = "service"
 SERVICE_PORT, FIRST_PORT = 30450, 30451

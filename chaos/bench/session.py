@@ -18,7 +18,7 @@ from chaos.checkers.verdict import Verdict
 from chaos.deadlines import DEADLINES
 from chaos.observers.watch import health_problems
 from chaos.progress import HEAL, Progress, RunError
-from chaos.targets.target import wait_until
+from chaos.target import wait_until
 
 RECORDS = "records.jsonl"
 UNFINISHED = "The run could not be completed."

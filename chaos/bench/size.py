@@ -17,9 +17,9 @@ from chaos.bench.sql import run_alone
 from chaos.clients.postgres import Endpoint, Login
 from chaos.deadlines import DEADLINES
 from chaos.progress import Progress, RunError
+from chaos.target import TargetError, retry_call, wait_until
 from chaos.targets.health import STATUS
 from chaos.targets.loads.bulk import ROWS_PER_MB
-from chaos.targets.target import TargetError, retry_call, wait_until
 from cluster.kubectl import Kubectl, KubectlError
 
 DATABASE = "kube_flask_bench"

@@ -10,7 +10,7 @@ import psycopg2
 
 from chaos.clients.ledger import CONNECT_S, one_line_error
 from chaos.clients.postgres import Endpoint, Login, open_connection
-from chaos.targets.target import TargetError
+from chaos.target import TargetError
 
 TIMEOUT = "-c statement_timeout=10min"
 

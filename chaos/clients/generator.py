@@ -28,7 +28,7 @@ from chaos.clients.scheduling import prefer_this_process, prefer_thread, prefer_
 from chaos.events import Attempt, Operation, Read
 from chaos.history import History
 from chaos.observers.recorder import DEADLINE
-from chaos.targets.target import TargetError
+from chaos.target import TargetError
 
 PRIORITY_REFRESH_S = 0.5
 SLOW_DOWN_AFTER_S = 5.0

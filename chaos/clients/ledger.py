@@ -28,7 +28,7 @@ from chaos.clients.postgres import (
 )
 from chaos.events import Attempt, Present
 from chaos.observers.recorder import DEADLINE, INSERT, explain, outcome_of
-from chaos.targets.target import TargetError, wait_until
+from chaos.target import TargetError, wait_until
 
 MAX_UNKNOWN_WRITES = 64
 """How many writes with an unknown outcome are remembered. Older ones have been read back often enough."""

@@ -20,7 +20,7 @@ from typing import Protocol
 from chaos.clients.scheduling import at_once
 from chaos.events import Eviction
 from chaos.kube import Kube, NodeInfo
-from chaos.targets.target import TargetError
+from chaos.target import TargetError
 
 NODE = Path(__file__).with_name("node.sh")
 SCRIPTS = dict(re.findall(r"(?ms)^(\w+)\(\) {\n(.*?)^}\n", NODE.read_text()))

@@ -22,7 +22,7 @@ from chaos.faults.kinds import FaultKind
 from chaos.faults.nodes import cordon, uncordon
 from chaos.faults.pods import init_processes, processes_of
 from chaos.kube import KubeError
-from chaos.targets.target import wait_until
+from chaos.target import wait_until
 
 SCRIPT = Path(__file__).with_name("disks.sh").read_text()
 IMAGE_SIZE = "16G"

@@ -12,7 +12,7 @@ import yaml
 
 from chaos.faults import network, nodes, pods
 from chaos.faults.control import Control
-from chaos.targets.target import Fault
+from chaos.target import Fault
 
 Aim = Literal["member", "node", "pool", "link", "cluster"]
 Make = Callable[[Control, str, str], Fault]

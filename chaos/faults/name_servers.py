@@ -10,7 +10,7 @@ from chaos.deadlines import DEADLINES
 from chaos.faults.control import Control, FaultError
 from chaos.faults.nodes import cordon, uncordon
 from chaos.kube import PodInfo
-from chaos.targets.target import Fault, wait_until
+from chaos.target import Fault, wait_until
 
 NODE_CUT_SPARING_DNS = "node-cut-sparing-dns"
 DNS_FAULTS = {NODE_CUT_SPARING_DNS: "CoreDNS is moved off the node, and then the node's packets are dropped"}

@@ -23,7 +23,7 @@ from chaos.faults.control import (
     script,
 )
 from chaos.kube import KubeError, PodInfo
-from chaos.targets.target import wait_until
+from chaos.target import wait_until
 
 HOG, HOG_END = script("hog"), script("hog_end")
 HOG_S = 600

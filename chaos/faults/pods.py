@@ -14,7 +14,7 @@ from functools import partial
 from chaos.clients.scheduling import at_once
 from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, injection_time, script
 from chaos.kube import KubeError
-from chaos.targets.target import TargetError, wait_until
+from chaos.target import TargetError, wait_until
 
 PROCESSES, SIGNAL = script("processes"), script("signal")
 FOUND_S = 20.0

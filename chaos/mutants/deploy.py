@@ -27,8 +27,8 @@ from chaos.mutants.table import (
     rolled,
 )
 from chaos.progress import while_healing
+from chaos.target import TargetError, retry_call
 from chaos.targets.health import STATUS
-from chaos.targets.target import TargetError, retry_call
 from cluster import manifests
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.settings import Settings
@@ -128,7 +128,7 @@ class Platform:
         self._say("backups continue in the mutant's WAL archive: a restore across that period may fail")
 
     def _apply(self, documents: Sequence[Document]) -> None:
-        # Use the same field manager as cluster/deploy.py, so that fields missing from the documents are removed.
+        # Use the same field manager as cluster/kind/apply.py, so that fields missing from the documents are removed.
         text = yaml.safe_dump_all(documents)
         self._kubectl.run("apply", "--server-side", "--force-conflicts", "--filename=-", stdin=text)
 

@@ -36,8 +36,8 @@ from chaos.report.results import ReportError, number
 from chaos.restore_experiment import run_beside
 from chaos.run import run_experiment
 from chaos.settings import Settings, SettingsError, exclusive_lock
+from chaos.target import TargetError, TargetFacts
 from chaos.targets.kind import KindTarget
-from chaos.targets.target import TargetError, TargetFacts
 from cluster.settings import Settings as ClusterSettings
 from synth.settings import RELEASE
 

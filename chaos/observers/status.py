@@ -20,8 +20,8 @@ from chaos.events import Decision, Status
 from chaos.history import History
 from chaos.observers.on_node import Place
 from chaos.observers.watch import SOURCE
+from chaos.target import Load, TargetError
 from chaos.targets.health import STATUS
-from chaos.targets.target import Load, TargetError
 
 POLL_S = 0.5
 """Interval between polls of the clients' counts."""

@@ -19,7 +19,7 @@ from pathlib import Path
 from chaos.deadlines import DEADLINES
 from chaos.events import Decision, Health, Machine
 from chaos.history import History
-from chaos.targets.target import Observer, Target, TargetError
+from chaos.target import Observer, Target, TargetError
 
 SOURCE = "chaos"
 """The `source` of Decision events that the chaos suite itself records."""

@@ -9,10 +9,10 @@ from typing import NamedTuple
 from chaos.clients.ledger import run_statement
 from chaos.clients.postgres import Endpoint, Login
 from chaos.deadlines import DEADLINES
+from chaos.target import TargetError, retry_call, wait_until
 from chaos.targets.clients import ANY_POOL
 from chaos.targets.kind import KindTarget
 from chaos.targets.kind_node_ports import pooled_port
-from chaos.targets.target import TargetError, retry_call, wait_until
 
 POLL_S = 0.5
 

@@ -26,7 +26,7 @@ from chaos.faults.network import SERVER_PORT, NodeRules, PacketsDropped, Rule
 from chaos.faults.pods import processes_of
 from chaos.pairs.cluster import Cluster
 from chaos.pairs.plan import OF_SESSION, Round
-from chaos.targets.target import Fault, retry_call
+from chaos.target import Fault, retry_call
 
 VOLUME = "/var/lib/postgresql"
 NEED_LOOP_DEVICE = ("slow", "full")

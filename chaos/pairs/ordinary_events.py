@@ -10,8 +10,8 @@ from chaos.faults.pods import SIGNAL, processes_of, top_level
 from chaos.kube import PodInfo
 from chaos.pairs.cluster import POLL_S, Cluster, require
 from chaos.pairs.plan import BACKUP, OF_STANDBY, POOLER_RESTART, RELOAD, STANDBY_RESTART, SWITCHOVER, Round
+from chaos.target import TargetError, wait_until
 from chaos.targets.health import ATTACHED
-from chaos.targets.target import TargetError, wait_until
 
 SICK_START_S = 8.0
 """How long a restarted standby stays in its condition if it does not become ready in it."""

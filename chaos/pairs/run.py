@@ -32,8 +32,8 @@ from chaos.pairs.plan import OF_STANDBY, SWITCHOVER, Round
 from chaos.pairs.summary import Played
 from chaos.progress import SILENT, Progress, RunError
 from chaos.run import Recording, recording, wait_ready
+from chaos.target import Fault, TargetError
 from chaos.targets.kind import KindTarget
-from chaos.targets.target import Fault, TargetError
 
 RATE = 8.0
 """Writes a second of each client. A wait counts from 0.4 s, so the interval must be well below that."""

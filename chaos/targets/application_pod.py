@@ -29,8 +29,8 @@ from chaos.history import History
 from chaos.kube import Kube
 from chaos.observers import recorder
 from chaos.observers.on_node import END_S, LOADER, collect, in_container
+from chaos.target import Load, TargetError, wait_until
 from chaos.targets.kubernetes import LABELS
-from chaos.targets.target import Load, TargetError, wait_until
 from cluster.kind import load_images
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed

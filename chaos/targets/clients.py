@@ -25,8 +25,8 @@ from chaos.clients.postgres import NAME, Endpoint, Login
 from chaos.clients.todos import KeyedTodos, TodoForms, TodoReads, Todos
 from chaos.events import Present
 from chaos.observers.recorder import SECRETS
+from chaos.target import TargetError, retry_call
 from chaos.targets.client_plan import Plan
-from chaos.targets.target import TargetError, retry_call
 
 PROBE = "probe"
 POSTS = {"todos": Todos, "todos-form": TodoForms, "todos-keyed": KeyedTodos}

@@ -26,8 +26,8 @@ from pathlib import Path
 from typing import Any
 
 from chaos.deadlines import DEADLINES
+from chaos.target import TargetError, wait_until
 from chaos.targets.client_plan import Plan
-from chaos.targets.target import TargetError, wait_until
 
 # Client modules are imported inside the functions: `sync` runs every few seconds next to the clients and must be cheap.
 

@@ -36,7 +36,7 @@ from chaos.experiment import Experiment, ExperimentError, FaultStep
 from chaos.history import History
 from chaos.observers.sql import node_samples
 from chaos.observers.watch import MachineLoad
-from chaos.targets.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
+from chaos.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
 
 SHAPE = "postgresql://USER:PASSWORD@HOST:PORT/DATABASE, several as HOST:PORT,HOST:PORT"
 PORT = 5432

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from chaos.events import PoolView
-from chaos.targets.target import TargetError
+from chaos.target import TargetError
 
 APPLICATION = "todo"
 """The demo application, which may not be installed."""

@@ -45,6 +45,17 @@ from chaos.observers.sql import (
 )
 from chaos.observers.watch import MachineLoad
 from chaos.settings import locked
+from chaos.target import (
+    MARK,
+    BulkWork,
+    Fault,
+    Load,
+    Observer,
+    TargetError,
+    TargetFacts,
+    retry_call,
+    wait_until,
+)
 from chaos.targets import clients as platform
 from chaos.targets import health
 from chaos.targets.application_pod import APPLICATION as APPLICATION_WORKLOAD
@@ -72,17 +83,6 @@ from chaos.targets.kubernetes import (
 from chaos.targets.loads import pgbench_load
 from chaos.targets.loads.bulk import BulkLoad, bulk_load
 from chaos.targets.loads.in_flight import Superuser, under_load
-from chaos.targets.target import (
-    MARK,
-    BulkWork,
-    Fault,
-    Load,
-    Observer,
-    TargetError,
-    TargetFacts,
-    retry_call,
-    wait_until,
-)
 from cluster.manifests import documents, folder
 from cluster.settings import Settings
 from cluster.shell import StepFailed

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from chaos.faults.control import RECREATE_HINT, Control
 from chaos.faults.kind_nodes import published_ports
-from chaos.targets.target import TargetError
+from chaos.target import TargetError
 
 TODO_PORT = 30080
 """The demo application's NodePort, which synth sets."""

@@ -12,8 +12,8 @@ from typing import Any
 from chaos.deadlines import DEADLINES
 from chaos.kube import Kube, KubeError
 from chaos.observers.sql import Line, QueryFailed
+from chaos.target import TargetError, retry_call
 from chaos.targets.health import STATUS
-from chaos.targets.target import TargetError, retry_call
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed

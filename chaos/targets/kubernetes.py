@@ -23,9 +23,9 @@ from chaos.kube import MANAGER, Kube, KubeError
 from chaos.observers.kubernetes import LOGS_S, Budgets, Decisions
 from chaos.observers.on_node import NodeRecorder, Place
 from chaos.observers.status import StatusObserver
+from chaos.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
 from chaos.targets.clients import HTTP, SUMMARIES, Role
 from chaos.targets.health import APPLICATION, WORKLOADS, Server
-from chaos.targets.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
 from synth.settings import RELEASE
 
 VERSION_LABEL = "app.kubernetes.io/version"

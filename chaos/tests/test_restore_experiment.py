@@ -13,7 +13,7 @@ from chaos.checkers.verdict import RESTORED
 from chaos.conftest import Aim, Postgres
 from chaos.experiment import Experiment, FaultStep, load
 from chaos.restore_experiment import CLOCK, EXPERIMENT, NAME, POINT, RestoredCluster, run_restore
-from chaos.targets.target import RestoreFailed, TargetError
+from chaos.target import RestoreFailed, TargetError
 from cluster.settings import Settings
 from cluster.shell import Shell
 from synth.settings.load import load as synthesised

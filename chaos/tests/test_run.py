@@ -20,8 +20,8 @@ from chaos.observers.status import StatusObserver
 from chaos.observers.watch import Watch
 from chaos.progress import Progress, RunError
 from chaos.run import Faults, recording, run_experiment
+from chaos.target import Fault, Observer, Target, TargetError
 from chaos.targets.dsn import DsnTarget, ShellFault
-from chaos.targets.target import Fault, Observer, Target, TargetError
 from cluster.signals import interrupted_by_signals
 
 WORKLOADS = {"ledger-read": 5.0, "ledger": 5.0}

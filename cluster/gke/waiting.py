@@ -6,8 +6,8 @@ import shlex
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from cluster import deploy
 from cluster.gke.settings import GkeSettings
+from cluster.kind import apply
 from cluster.shell import Shell, StepFailed, as_step_failure
 from cluster.waiting import attempts
 
@@ -68,7 +68,7 @@ def _reasons(pod: str, status: Mapping[str, Any]) -> Iterator[str]:
             yield f"{pod} is Pending: {condition.get('message', condition.get('reason'))}"
     for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
         waits = container.get("state", {}).get("waiting", {})
-        if container.get("restartCount", 0) > deploy.MAX_RESTARTS and waits:
+        if container.get("restartCount", 0) > apply.MAX_RESTARTS and waits:
             yield f"{pod} keeps crashing"
         elif waits.get("reason", "ContainerCreating") not in STARTING:
             yield f"{pod}: {waits['reason']}: {waits.get('message', '')}".rstrip(": ")
@@ -113,5 +113,5 @@ def wait_for_load_balancer(shell: Shell, s: GkeSettings) -> str:
 def wait_for_application(shell: Shell, s: GkeSettings) -> str:
     """Wait until a todo can be written and read back, then delete that todo. Raises StepFailed."""
     url = wait_for_load_balancer(shell, s)
-    _wait(shell, s, lambda: deploy.rollout(shell, s) or deploy.round_trip(url), s.ready_timeout_s)
+    _wait(shell, s, lambda: apply.rollout(shell, s) or apply.round_trip(url), s.ready_timeout_s)
     return f"a todo was written and read back at {url}"

@@ -5,8 +5,8 @@ import shutil
 
 from rich.console import Console
 
-from cluster import deploy, docker, manifests
-from cluster.kind import health, kind_cluster, restart
+from cluster import docker, manifests
+from cluster.kind import apply, health, kind_cluster, restart
 from cluster.operations import status as any_cluster
 from cluster.operations.installation import Installation
 from cluster.settings import Settings
@@ -36,7 +36,7 @@ def show(settings: Settings, console: Console) -> int:
     console.print(pod_table(shell, settings), soft_wrap=True, markup=False)
     problem = None
     if manifests.has_todo(manifests.folder(settings)):
-        problem = deploy.round_trip(settings.url)
+        problem = apply.round_trip(settings.url)
         console.print(
             f"application {settings.url}: {problem or 'a todo was written and read back'}", markup=False
         )

@@ -1,8 +1,8 @@
 """The steps of `kube-flask up` on kind, in order."""
 
-from cluster import deploy, docker, manifests, tools
+from cluster import docker, manifests, tools
 from cluster.images import builder
-from cluster.kind import kind_cluster, load_images
+from cluster.kind import apply, kind_cluster, load_images
 from cluster.offline import base, parallel
 from cluster.offline.sources import Source
 from cluster.settings import Settings
@@ -41,6 +41,6 @@ def steps(settings: Settings, source: Source) -> list[Step]:
             "manifests",
             lambda sh: manifests.ensure(sh, settings, builder.loaded_tags(settings)),
         ),
-        Step("apply", "kubectl apply", lambda sh: deploy.apply(sh, settings)),
-        Step("todo", "readiness check", lambda sh: deploy.wait(sh, settings)),
+        Step("apply", "kubectl apply", lambda sh: apply.apply(sh, settings)),
+        Step("todo", "readiness check", lambda sh: apply.wait(sh, settings)),
     ]

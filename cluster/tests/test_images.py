@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from cluster import manifests
-from cluster.deploy import crash_looping_pod, pod_summary, size_change_error
 from cluster.images import builder, publish
 from cluster.kind import load_images
+from cluster.kind.apply import crash_looping_pod, pod_summary, size_change_error
 from cluster.shell import StepFailed
 
 

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 import synth.settings.presets
-from cluster import deploy, manifests
+from cluster import manifests
 from cluster.__main__ import _synth_options, parser
 from cluster.images import builder
-from cluster.kind import health, kind_cluster, status
+from cluster.kind import apply, health, kind_cluster, status
 from cluster.kind.health import Facts
 from cluster.kubectl import Kubectl
 from cluster.offline import nodeimage
@@ -135,7 +135,7 @@ def test_the_preset_selects_the_manifests_and_the_apply_mode(
     monkeypatch.setattr(shell, "run", write)
     manifests.ensure(shell, settings, {})
     assert shell.commands[-1][shell.commands[-1].index("--preset") + 1] == preset
-    deploy.apply(shell, settings)
+    apply.apply(shell, settings)
     assert ("--server-side" in shell.commands[-1]) == (preset == "kind")
     assert shell.commands[-1][-1] == str(manifests.folder(settings))
 
@@ -176,7 +176,7 @@ def test_without_the_todo_application_only_the_rollouts_are_awaited(tmp_path: Pa
     manifests.folder(settings).mkdir()
     (manifests.folder(settings) / "0.yaml").write_text("kind: Deployment\nmetadata: {name: pgpool}\n")
     shell = Recorded(tmp_path / "log", answer="successfully rolled out")
-    assert deploy.wait(shell, settings) == "the database is ready"
+    assert apply.wait(shell, settings) == "the database is ready"
     assert {command[-1] for command in shell.commands} == {"statefulset/postgres", "deployment/pgpool"}
 
 
@@ -184,7 +184,7 @@ def test_a_wait_that_times_out_reports_the_unfinished_rollout(tmp_path: Path) ->
     settings = Settings(root=tmp_path, cache=tmp_path, ready_timeout_s=0)
     shell = Recorded(tmp_path / "log")
     with pytest.raises(StepFailed, match="not ready within 0 s: cannot get the rollout status") as failure:
-        deploy.wait(shell, settings)
+        apply.wait(shell, settings)
     assert failure.value.advice.endswith("--namespace kube-flask get pods")
     assert shell.commands[-1][-3:] == ["get", "pods", "--output=wide"]
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from cluster.install.command import how_to_connect
+from cluster.deploy.command import how_to_connect
 from cluster.operations.installation import Installation
 from e2e.commands.printed import manual
 from synth.helm.output import NAMESPACE, STATIC, write_chart

@@ -21,8 +21,8 @@ from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster import manifests
-from cluster.deploy import APPLY
 from cluster.images import builder
+from cluster.kind.apply import APPLY
 from cluster.settings import Settings
 from e2e.conftest import BUILD
 from e2e.support.documented import CommandRunner

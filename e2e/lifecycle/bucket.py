@@ -16,8 +16,8 @@ from urllib.parse import unquote
 from e2e.lifecycle.clock import publish
 from e2e.lifecycle.namespaces import GATEWAY
 from ha.backup.pgbackrest import store_keys
-from ha.backup.s3_server import Entry, Folder, S3Error, Server
-from ha.backup.signature import Keys
+from ha.backup.s3.s3_server import Entry, Folder, S3Error, Server
+from ha.backup.s3.signature import Keys
 from ha.net.certificate_reload import ensure
 
 ROOT = Path("/sequence")

@@ -20,9 +20,9 @@ SMALL_SEGMENTS = (
 )
 """Edits of the container's copy of ha/. PostgreSQL keeps as many segments as in production, each of 1 MB."""
 SHORTER: dict[str, dict[str, object]] = {
-    "ha.backup.archiving": {"CALM_S": 0.5, "AGAIN_S": 1.0, "MAX_PAUSE_S": 2.0},
-    "ha.backup.backups": {"AGAIN_S": 3.0, "MAX_PAUSE_S": 5.0},
-    "ha.backup.catch_up": {"STALLED_WITH_ERROR_S": 3.0, "POLL_EVERY_S": 0.2},
+    "ha.backup.wal_archiving.archiving": {"CALM_S": 0.5, "AGAIN_S": 1.0, "MAX_PAUSE_S": 2.0},
+    "ha.backup.base_backups.backups": {"AGAIN_S": 3.0, "MAX_PAUSE_S": 5.0},
+    "ha.backup.wal_archiving.catch_up": {"STALLED_WITH_ERROR_S": 3.0, "POLL_EVERY_S": 0.2},
     "ha.backup.pgbackrest": {"COPIES": 1},
     "ha.base.timeouts": {
         **{"RESTORE_AGAIN_S": 2.0, "SITE_AGAIN_S": 1.0},
@@ -38,7 +38,7 @@ SHORTER: dict[str, dict[str, object]] = {
 }
 UNUSED_TASKS = {"query_memory", "temp_files", "priority", "vanished", "presence", "analyze", "checksums"}
 """The agent's periodic tasks that look after busy clients, Kubernetes and disks, none of which exist here."""
-HOURLY = ("ha.backup.backups", "ha.backup.expiry")
+HOURLY = ("ha.backup.base_backups.backups", "ha.backup.base_backups.expiry")
 """These modules wait for up to an hour by the monotonic clock. For them, that clock moves with the wall clock."""
 
 

@@ -13,7 +13,7 @@ ALLOWED, REQUESTS = "/tmp/allowed", "/tmp/requests"
 SERVER = f"""
 import pathlib
 from ha.__main__ import main
-from ha.backup import s3_server
+from ha.backup.s3 import s3_server
 
 allowed, requests = pathlib.Path("{ALLOWED}"), open("{REQUESTS}", "a", buffering=1)
 

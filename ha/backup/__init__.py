@@ -1,9 +1,11 @@
 """Backups and WAL archiving, for point-in-time recovery across any number of failovers.
 
-pgBackRest stores both, but it does not check which instance writes. Two standbys that are promoted from the same
-timeline, one after the other, choose the same new timeline number. One file of the second standby would silently
-replace a file of the first, and pgBackRest would refuse the next file for ever. Five rules keep the archive a single
-line of history. They are numbered as in docs/design/wal-archiving.md.
+Each subfolder has one job. The modules beside them run pgBackRest, and describe what the backup repository holds.
+
+pgBackRest does not check which instance writes. Two standbys that are promoted from the same timeline, one after the
+other, choose the same new timeline number. One file of the second standby would silently replace a file of the first,
+and pgBackRest would refuse the next file for ever. Five rules keep the archive a single line of history.
+They are numbered as in docs/design/wal-archiving.md.
 
 - B1: A primary archives WAL only after its synchronous standbys have flushed it in the current epoch.
   Any later primary then has that WAL too, because one of those instances takes part in its election.

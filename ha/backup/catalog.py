@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ha.backup.failure import failed
-from ha.backup.installation import Installation, Place, Standing
+from ha.backup.identity.copy_or_replacement import Installation, Place, Standing
 from ha.backup.recovery_target import RecoveryPoint, shown
 from ha.backup.wal_runs import Stretch, runs
 from ha.postgres.wal.wal_names import (

@@ -24,11 +24,11 @@ from ha.backup.catalog import (
     stanzas,
 )
 from ha.backup.failure import failed
-from ha.backup.installation import Installation
+from ha.backup.identity.copy_or_replacement import Installation
 from ha.backup.lineage import began
 from ha.backup.repository_config import FOLDER, MOUNTED, configuration, store_keys, with_current_credentials
+from ha.backup.s3.volume_space import SPACE_OBJECT, parsed
 from ha.backup.succession import History
-from ha.backup.volume_space import SPACE_OBJECT, parsed
 from ha.base.atomic_file import put
 from ha.base.process import run
 from ha.base.settings import Settings, SettingsError

@@ -8,7 +8,7 @@ from typing import Any
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
-from ha.backup.installation_report import installation_warnings
+from ha.backup.identity.installation_report import installation_warnings
 from ha.backup.lineage import began
 from ha.base.settings import Backup
 from ha.net.http import PREFIX

@@ -7,7 +7,7 @@ import hmac
 from collections.abc import Mapping
 from pathlib import Path
 
-from ha.backup.signature import Keys
+from ha.backup.s3.signature import Keys
 from ha.base.atomic_file import put
 from ha.base.credentials import decoded
 from ha.base.settings import Settings, SettingsError

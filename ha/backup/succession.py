@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from ha.backup.catalog import Stanza
-from ha.backup.installation import Standing
+from ha.backup.identity.copy_or_replacement import Standing
 from ha.backup.lineage import LINEAGE, began, newest
 from ha.backup.recovery_target import shown
 from ha.base.settings import Settings

@@ -14,13 +14,13 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Span, Stanza, reachable
-from ha.backup.catch_up import catch_up
-from ha.backup.installation_report import why_not_deletable
+from ha.backup.identity.installation_report import why_not_deletable
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import shown
 from ha.backup.report import backup_status
+from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.wal_archiving.catch_up import catch_up
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
 from ha.commands.backup_wait import wait_for_backup

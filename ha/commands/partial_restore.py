@@ -20,18 +20,18 @@ from pathlib import Path
 
 import psycopg2
 
-from ha.backup.catch_up import catch_up
 from ha.backup.partial import load
 from ha.backup.partial.export import export
 from ha.backup.partial.request import Manifest, Refused, Request
 from ha.backup.partial.running_load import end_load
 from ha.backup.partial.sessions import Sessions
 from ha.backup.pgbackrest import failed
-from ha.backup.recovered_server import Connect
 from ha.backup.recovery_target import parse_point
 from ha.backup.report import backup_status
-from ha.backup.restore_from_backup import RecoveryTarget, Restoring
-from ha.backup.scratch_copy import unblock
+from ha.backup.restore.recovered_server import Connect
+from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring
+from ha.backup.restore.scratch_copy import unblock
+from ha.backup.wal_archiving.catch_up import catch_up
 from ha.base.environment import drop_login_variables
 from ha.base.pod_guard import EntryPoint, Kind, WrongPod, this_pod
 from ha.base.settings import Settings, SettingsError

@@ -12,14 +12,14 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, choose, reachable, recent
-from ha.backup.catch_up import catch_up
 from ha.backup.lineage import recorded
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import EXAMPLE, RecoveryPoint, parse_point, shown
 from ha.backup.report import backup_status
+from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.succession import CURRENT, current, installation_of, newer_data_warning
+from ha.backup.wal_archiving.catch_up import catch_up
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.commands.backup import reader

@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ha.backup.restore_growth import RESIZE_S, SPARE
+from ha.backup.restore.restore_growth import RESIZE_S, SPARE
 from ha.base.settings import Settings
 from ha.commands.interrupts import say
 from ha.commands.restore_steps import affected_instances, send_step, set_aside_on

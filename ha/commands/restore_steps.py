@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from typing import Any
 
-from ha.backup.restore_in_place import HOLD_S
+from ha.backup.restore.restore_in_place import HOLD_S
 from ha.base.settings import Member, Settings
 from ha.commands.interrupts import INTERRUPTED, interrupts_noted, say
 from ha.commands.restore_undo import OLDER_AGENT, Undo, last_primary

@@ -17,10 +17,10 @@ from pathlib import Path
 import psycopg2
 
 from ha.backup.pgbackrest import SESSION, failed
-from ha.backup.recovered_server import Connect
 from ha.backup.report import backup_status
-from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable
-from ha.backup.scratch_copy import unblock
+from ha.backup.restore.recovered_server import Connect
+from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable
+from ha.backup.restore.scratch_copy import unblock
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.commands.status import collect, primary_among

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from ha.backup.installation import Installation
+from ha.backup.identity.copy_or_replacement import Installation
 from ha.backup.pgbackrest import failed
 from ha.base.settings import Settings, SettingsError
 from ha.commands.status import Report, collect, primary_among

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 
 import psycopg2
 
-from ha.backup.archive_reader import ArchiveReader
-from ha.backup.clone_from_backup import copy_backup
-from ha.backup.restore_from_backup import Unreachable
+from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.restore.clone_from_backup import copy_backup
+from ha.backup.restore.restore_from_backup import Unreachable
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
 from ha.corruption.verify_copy import CorruptCopy, invalid_files

@@ -1,4 +1,4 @@
-"""The actions that decide.py can choose and act.py executes."""
+"""The actions that decide.py can choose and executor.py executes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from enum import Enum
 
 from ha.decider.requests import RestoreStep, Upgrade
 from ha.decider.state import State
-from ha.failover.resizing import Plan
+from ha.failover.scaling import Plan
 from ha.failover.start_decision import Resume, StartStandby
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Record

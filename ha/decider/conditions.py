@@ -23,11 +23,11 @@ from ha.failover.election_timing import (
     would_lose,
 )
 from ha.failover.fencing import is_isolated
-from ha.failover.resizing import is_restart_due
+from ha.failover.scaling import is_restart_due
 from ha.failover.start_decision import Resume, Start, StartStandby, decide_start
 from ha.postgres.monitoring.login_check import BLOCKED_S, SLOW_LOGIN_S, why_replace
 from ha.postgres.monitoring.status import NodeStatus, is_confirmed, primary_of, standbys_needed, witnesses
-from ha.quorum.next_action import StepDown
+from ha.quorum.follow_or_elect import StepDown
 from ha.quorum.record import GENESIS, Record
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, is_majority, largest, proposed, sizes_that_count
 from ha.quorum.timeline import continues

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from ha.backup.restore_in_place import HELD
+from ha.backup.restore.restore_in_place import HELD
 from ha.base import timeouts
 from ha.corruption import repair_decision as repair
 from ha.decider import conditions as when
@@ -42,7 +42,7 @@ from ha.failover.non_voting import why_foreign
 from ha.failover.unlock import decide_unlock, with_names
 from ha.postgres.limits.disk_space import MB, standby_with_more_space
 from ha.postgres.monitoring.status import epochs_seen, is_confirmed, primary_of
-from ha.quorum import next_action as quorum
+from ha.quorum import follow_or_elect as quorum
 from ha.quorum.candidacy import close
 from ha.quorum.record import NEVER, Record
 from ha.quorum.recovery import all_back

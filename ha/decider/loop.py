@@ -7,17 +7,17 @@ import logging
 from ha.base.logs import FailureLog
 from ha.base.timeouts import CANDIDACY_S, TICK_S
 from ha.corruption.repair_decision import describe
-from ha.decider.act import FAILURES, Executor
 from ha.decider.action import Action, Elect, Wait, kind_of
 from ha.decider.conditions import repair_step, writes_wait
 from ha.decider.decide import decide
+from ha.decider.executor import FAILURES, Executor
 from ha.decider.observe import Observer, current_state
 from ha.decider.requests import Requests
 from ha.decider.snapshot import Snapshot
 from ha.decider.state import State
 from ha.failover.election_timing import PrimaryState
 from ha.failover.instance import Instance
-from ha.failover.resizing import why_not_one
+from ha.failover.scaling import why_not_one
 from ha.postgres.monitoring.status import LogOnce, is_steady, primary_of
 from ha.site.site import Site
 

@@ -11,8 +11,8 @@ import psycopg2
 
 from ha.base import timeouts
 from ha.base.settings import Member, Settings
-from ha.decider.act import Executor
 from ha.decider.conditions import last_wal_received
+from ha.decider.executor import Executor
 from ha.decider.requests import Request
 from ha.decider.snapshot import Evidence, Snapshot, with_durations
 from ha.decider.state import State, postgres_state

@@ -12,7 +12,7 @@ from ha.base.settings import Settings
 from ha.decider.requests import Request
 from ha.decider.state import State
 from ha.failover.election_timing import PrimaryObservation
-from ha.failover.resizing import Plan
+from ha.failover.scaling import Plan
 from ha.postgres.data_directory import LocalData
 from ha.postgres.monitoring.login_check import Logins
 from ha.postgres.monitoring.status import Answers, NodeStatus, observed_seconds, peers_of, primary_of

@@ -14,7 +14,6 @@ from typing import Any
 from ha.backup.lineage import mint
 from ha.base.settings import Member, Settings
 from ha.base.timeouts import LOCK_S, ROUND_S, STICKY_S, VOTE_TIMEOUT_S
-from ha.failover.actions import Actions
 from ha.failover.election_timing import (
     has_withdrawn,
     is_disqualified,
@@ -24,6 +23,7 @@ from ha.failover.election_timing import (
 )
 from ha.failover.peers import Peers
 from ha.failover.phases import Phases
+from ha.failover.server_control import ServerControl
 from ha.postgres.monitoring.status import LogOnce, NodeStatus
 from ha.quorum.candidacy import Next, Verdict, close, count, lead, next_try, promised_since, start_election
 from ha.quorum.record import NEVER, Epoch, Record, Sizes
@@ -70,7 +70,7 @@ class Campaign:
     """Runs the elections in which this instance is the candidate. Only the decider calls it."""
 
     def __init__(
-        self, settings: Settings, voter: Voter, actions: Actions, peers: Peers, phases: Phases
+        self, settings: Settings, voter: Voter, actions: ServerControl, peers: Peers, phases: Phases
     ) -> None:
         self._settings = settings
         self._voter = voter
@@ -296,7 +296,7 @@ class VoteRequests:
 class VoteHandler:
     """Answers vote requests in the HTTP server's threads: decides, records the vote, stops receiving WAL, replies."""
 
-    def __init__(self, settings: Settings, voter: Voter, actions: Actions, peers: Peers) -> None:
+    def __init__(self, settings: Settings, voter: Voter, actions: ServerControl, peers: Peers) -> None:
         self._settings = settings
         self._voter = voter
         self._actions = actions

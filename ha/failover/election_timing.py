@@ -42,7 +42,7 @@ from ha.base.timeouts import (
 )
 from ha.postgres.monitoring.status import Gone, NodeStatus, standbys_needed
 from ha.quorum.candidacy import EpochState, epoch_state
-from ha.quorum.next_action import NextAction, next_action
+from ha.quorum.follow_or_elect import NextAction, next_action
 from ha.quorum.record import NEVER, Epoch, Memory, Quorum, Record
 from ha.quorum.vote import Facts, Peer
 

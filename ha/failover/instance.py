@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from ha.backup.backups import Backups
-from ha.backup.installation_state import InstallationState
-from ha.backup.restore_from_backup import Restoring
-from ha.backup.restore_in_place import InPlaceRestore
+from ha.backup.base_backups.backups import Backups
+from ha.backup.identity.installation_state import InstallationState
+from ha.backup.restore.restore_from_backup import Restoring
+from ha.backup.restore.restore_in_place import InPlaceRestore
 from ha.base.names import named
 from ha.base.process import Heartbeat
 from ha.base.settings import Member, Settings
@@ -20,7 +20,6 @@ from ha.corruption.scan import ChecksumScan
 from ha.databases.create_and_alter import Databases
 from ha.databases.declared import CONFIG_MAP, DeclaredSource
 from ha.databases.role_secrets import RoleSecrets
-from ha.failover.actions import Actions
 from ha.failover.decision_log import Decisions
 from ha.failover.election import Campaign, VoteHandler
 from ha.failover.election_timing import ElectionBackOff
@@ -29,8 +28,9 @@ from ha.failover.failure_detector import Watcher
 from ha.failover.peers import Peers
 from ha.failover.phases import Phases
 from ha.failover.rejoin import Rejoin
-from ha.failover.resizing import Plan, plan
 from ha.failover.resync import Resync
+from ha.failover.scaling import Plan, plan
+from ha.failover.server_control import ServerControl
 from ha.failover.status_feed import StatusFeed
 from ha.failover.switchover import Switchover
 from ha.net.kubernetes import KubernetesApi
@@ -61,7 +61,7 @@ class Instance:
         settings: Settings,
         server: type[Server] = Server,
         peers: type[Peers] = Peers,
-        actions: type[Actions] = Actions,
+        actions: type[ServerControl] = ServerControl,
     ) -> None:
         self.settings = settings
         self.heartbeat = Heartbeat()

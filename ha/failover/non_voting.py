@@ -15,7 +15,7 @@ from ha.postgres.conninfo import slot_name
 from ha.postgres.monitoring.status import NodeStatus, is_confirmed
 from ha.postgres.replication import drop_slots, ensure_slot
 from ha.postgres.server import Server
-from ha.quorum.next_action import why_not_follow
+from ha.quorum.follow_or_elect import why_not_follow
 from ha.quorum.record import Epoch, Record
 from ha.quorum.timeline import RejoinMethod
 

@@ -13,8 +13,8 @@ from ha.base.logs import failure_level, one_line
 from ha.base.process import back_off_s
 from ha.base.settings import Settings
 from ha.failover.acknowledged_wal import other_copy
-from ha.failover.actions import Actions
 from ha.failover.non_voting import lineage_when_following
+from ha.failover.server_control import ServerControl
 from ha.postgres.cloning.clone import (
     Abandoned,
 )
@@ -22,7 +22,7 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.data_removal import NoKnownCopy
 from ha.postgres.monitoring.status import Answers, LogOnce, NodeStatus
 from ha.postgres.wal.wal_end import ends_in_later_segment, partial_record
-from ha.quorum.next_action import follow
+from ha.quorum.follow_or_elect import follow
 from ha.quorum.record import Epoch, Memory, Record, Term
 from ha.quorum.timeline import RejoinMethod, extends_history, rejoin_method
 from ha.quorum.vote import Bound, Facts
@@ -104,7 +104,7 @@ class Rejoin:
     """Follows a primary, or plans the rewind or clone that this needs. The caller holds the vote lock."""
 
     def __init__(
-        self, settings: Settings, voter: Voter, actions: Actions, volume: Volume, once: LogOnce
+        self, settings: Settings, voter: Voter, actions: ServerControl, volume: Volume, once: LogOnce
     ) -> None:
         self._settings = settings
         self._voter = voter

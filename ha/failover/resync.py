@@ -19,10 +19,10 @@ from ha.base.timeouts import ALONE_S, REWIND_GRACE_S, UNLED_S
 from ha.corruption.repair_sources import Clone, is_out_of_space
 from ha.corruption.scan import ChecksumScan
 from ha.corruption.verify_copy import has_checksums
-from ha.failover.actions import Actions
 from ha.failover.election_timing import next_step
 from ha.failover.peers import TIMEOUT_S, Peers
 from ha.failover.rejoin import Plan
+from ha.failover.server_control import ServerControl
 from ha.postgres.cloning.clone import (
     STALLED_S,
     Abandoned,
@@ -39,8 +39,8 @@ from ha.postgres.data_removal import NoKnownCopy, OnInstance, set_aside_data
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.monitoring.status import Answers, ConditionTimer, is_confirmed, peers_of
 from ha.postgres.replication import connect_to
-from ha.quorum.next_action import Release, release, why_not_follow
-from ha.quorum.next_action import adopt as adopted
+from ha.quorum.follow_or_elect import Release, release, why_not_follow
+from ha.quorum.follow_or_elect import adopt as adopted
 from ha.quorum.record import Epoch, Memory, Record
 from ha.quorum.timeline import RejoinMethod, fork_point
 from ha.quorum.vote import Facts
@@ -87,7 +87,7 @@ class Resync:
         self,
         settings: Settings,
         voter: Voter,
-        actions: Actions,
+        actions: ServerControl,
         volume: Volume,
         peers: Peers,
         why_cancel: Callable[[], str | None],

@@ -23,11 +23,11 @@ import psycopg2
 
 from ha.base.settings import MAX_VOTERS, Member, Settings
 from ha.base.timeouts import TAKE_OVER_S, TRY_FOR_S
-from ha.failover.actions import Actions
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_election_under_way
 from ha.failover.pause_pgbouncer import PgBouncerPause
 from ha.failover.peers import Peers
+from ha.failover.server_control import ServerControl
 from ha.failover.standby_speed import SlowStandbys, find_slow_standbys
 from ha.postgres.checkpoint import CHECKPOINTS_S, HURRIED_S, checkpoint_before_shutdown
 from ha.postgres.data_directory import Volume
@@ -56,7 +56,7 @@ SMALL_LAG_BYTES = 16 * MB
 
 @dataclass(frozen=True)
 class Resize:
-    """The parameters of a switchover that changes the number of voting instances (resizing.py).
+    """The parameters of a switchover that changes the number of voting instances (scaling.py).
 
     members: the new number, or None to keep it. above: the epoch that the new one must exceed. is_due: checked once
     more right before PostgreSQL stops.
@@ -150,7 +150,13 @@ class Switchover:
     """Transfers the primary role from this instance to a standby. Only the decider's long operation calls it."""
 
     def __init__(
-        self, settings: Settings, voter: Voter, actions: Actions, server: Server, volume: Volume, peers: Peers
+        self,
+        settings: Settings,
+        voter: Voter,
+        actions: ServerControl,
+        server: Server,
+        volume: Volume,
+        peers: Peers,
     ) -> None:
         self._settings = settings
         self._voter = voter

@@ -15,7 +15,7 @@ from ha.decider.loop import Decider
 from ha.decider.state import State
 from ha.failover.fencing import Fencing
 from ha.failover.instance import Instance
-from ha.failover.resizing import is_needed
+from ha.failover.scaling import is_needed
 from ha.net.hosts_file import Hosts, Names
 from ha.net.http import Route, serve
 from ha.node.api import routes

@@ -11,11 +11,11 @@ import psycopg2
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
-from ha.backup.backups import KINDS
-from ha.backup.installation_report import identity_family
+from ha.backup.base_backups.backups import KINDS
+from ha.backup.identity.installation_report import identity_family
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.report import families as backup_families
-from ha.backup.restore_from_backup import RecoveryTarget
+from ha.backup.restore.restore_from_backup import RecoveryTarget
 from ha.base.credentials import Accepted
 from ha.base.image import image_contents
 from ha.base.process import CommandFailed

@@ -41,12 +41,12 @@ always possible, because a promise never forbids a higher epoch.
 The function that implements each rule:
 
   1 record.Store, recovery.rebuilt_record    9 candidacy.close, epoch_state
-  2 record.Epoch.above                      10 next_action.release
-  3 record.Position, timeline.position      11 next_action.follow
+  2 record.Epoch.above                      10 follow_or_elect.release
+  3 record.Position, timeline.position      11 follow_or_elect.follow
   4 vote.answer                             12 timeline.rejoin_method
   5 6 vote.consider                         13 recovery.restart
-  7 candidacy.count                         14 next_action.may_take_over
-  8 candidacy.lead                          15 next_action.next_action
+  7 candidacy.count                         14 follow_or_elect.may_take_over
+  8 candidacy.lead                          15 follow_or_elect.next_action
   17 to 20 sizes, and all of the above      16 recovery.may_unlock
   22 timeline.continues                     23 timeline.lacks_initial_data
 

@@ -1,7 +1,7 @@
 """Compare WAL histories, and choose between streaming, pg_rewind and a clone (failover.md, rules 3 and 12).
 
-`next_action.follow` and `candidacy.lead` store the LSN at which an epoch begins before any of its WAL can arrive. So
-the epoch of every flushed record is known, even if the primary crashed before it wrote the epoch's row in
+`follow_or_elect.follow` and `candidacy.lead` store the LSN at which an epoch begins before any of its WAL can arrive.
+So the epoch of every flushed record is known, even if the primary crashed before it wrote the epoch's row in
 `kube_flask.epochs`.
 
 The epoch's row is the row that a new primary first writes to `kube_flask.epochs`.

@@ -8,10 +8,10 @@ import time
 from dataclasses import dataclass, field
 
 from ha.backup.catalog import Span, Stanza
-from ha.backup.clone_from_backup import copy_backup, newest_intact
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import parse_point
-from ha.backup.restore_from_backup import Unreachable
+from ha.backup.restore.clone_from_backup import copy_backup, newest_intact
+from ha.backup.restore.restore_from_backup import Unreachable
 from ha.base.atomic_file import sync_folder
 from ha.base.logs import FailureLog
 from ha.base.process import CommandFailed, back_off_s

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ha.backup.installation import Installation
+from ha.backup.identity.copy_or_replacement import Installation
 from ha.site.claim import Claim
 from ha.site.marker import Kind, Marker
 from ha.site.record import Role, SiteRecord

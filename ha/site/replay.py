@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from ha.backup.failure import failed
-from ha.backup.recovered_server import STOP_S, important
+from ha.backup.restore.recovered_server import STOP_S, important
 from ha.base.process import CommandFailed, stop
 from ha.base.settings import Settings
 from ha.postgres.cloning.private_server import prepare_recovery, private_server

@@ -10,11 +10,11 @@ import json
 from pathlib import Path
 from typing import NamedTuple
 
-from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.pgbackrest import FOLDER_DIGITS
 from ha.backup.recovery_target import parse_point
 from ha.backup.repository_config import repository_path
+from ha.backup.restore.archive_reader import ArchiveReader
 from ha.base.process import CommandFailed
 from ha.postgres.wal.wal_names import Segment, segment_of
 from ha.site.claim import Claim, parse_claim

@@ -6,7 +6,7 @@ import shutil
 import time
 from pathlib import Path
 
-from ha.backup.archive_position import histories, segment_at
+from ha.backup.wal_archiving.archive_position import histories, segment_at
 from ha.base.timeouts import SWITCHOVER_S
 from ha.postgres.data_directory import read_control
 from ha.postgres.data_removal import (

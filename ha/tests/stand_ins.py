@@ -12,12 +12,12 @@ import psycopg2
 import pytest
 
 from ha.base.settings import Member, Settings
-from ha.decider import act, observe
+from ha.decider import executor, observe
 from ha.decider.loop import Decider
-from ha.failover.actions import Actions
 from ha.failover.election_timing import ElectionBackOff
 from ha.failover.instance import Instance
 from ha.failover.peers import Peers
+from ha.failover.server_control import ServerControl
 from ha.failover.start_decision import Bootstrap, Resume, StartStandby
 from ha.postgres import replication
 from ha.postgres.monitoring.disk_activity import WriteRate
@@ -109,7 +109,7 @@ class Confirmed(Prober):
         return self.standbys
 
 
-class Noted(Actions):
+class Noted(ServerControl):
     """Records in `done` what the agent would do to PostgreSQL."""
 
     def __init__(
@@ -159,7 +159,7 @@ class World:
         monkeypatch.setattr(observe, "startup_process", lambda: None)
         monkeypatch.setattr(observe, "awaits_wal", lambda: False)
         monkeypatch.setattr(observe, "awaited_segment", lambda: None)
-        monkeypatch.setattr(act, "threading", SimpleNamespace(Thread=self._hold_operation))
+        monkeypatch.setattr(executor, "threading", SimpleNamespace(Thread=self._hold_operation))
         self.operation: Callable[[], None] | None = None
         """The long operation that the decider has started. `finish_operation` runs it."""
         self.instance = Instance(settings, Postgres, Others, Noted)

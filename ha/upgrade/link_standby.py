@@ -12,7 +12,7 @@ from ha.failover.instance import Instance
 from ha.failover.rejoin import Plan
 from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.replication import connect_to
-from ha.quorum.next_action import why_not_follow
+from ha.quorum.follow_or_elect import why_not_follow
 from ha.quorum.timeline import RejoinMethod
 from ha.upgrade.catalog_archive import CannotLink, CatalogArchive
 from ha.upgrade.work_folder import WorkFolder

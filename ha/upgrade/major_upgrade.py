@@ -18,9 +18,9 @@ from typing import Any, NamedTuple
 
 import psycopg2
 
-from ha.backup.archiving import ArchivePosition
-from ha.backup.last_wal import archive_last_wal
 from ha.backup.pgbackrest import PgBackRest
+from ha.backup.wal_archiving.archiving import ArchivePosition
+from ha.backup.wal_archiving.last_wal import archive_last_wal
 from ha.base.settings import SettingsError
 from ha.failover.instance import Instance
 from ha.failover.start_decision import StartStandby

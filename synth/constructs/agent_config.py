@@ -20,7 +20,7 @@ __all__ = ["CONFIG_MAP", "data", "ha_json", "read_at_start", "sizing_json"]
 CONFIG_MAP = "ha"
 ONLY_FOR_SYNTH = ("allow_unsafe", "child_nodes_disconnect_s")
 BACKUP_SCHEDULE = ("every_h", "full_every_d", "keep_d", "test_every_d")
-"""The agents reload the first three (ha/backup/schedule.py). Only the `ha` command reads the last."""
+"""The agents reload the first three (ha/backup/base_backups/schedule.py). Only the `ha` command reads the last."""
 
 
 def ha_json(settings: Settings) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """The backup repository for `backup: {kind: volume}`: a StatefulSet with one pod and its own volume.
 
-It serves S3 (ha/backup/s3_server.py), although pgBackRest could also use SFTP, for two reasons. Released agents support
+It serves S3 (ha/backup/s3/), although pgBackRest could also use SFTP, for two reasons. Released agents support
 only S3, and need the repository during a rolling upgrade and from other namespaces. And over SFTP, pgBackRest 2.55 does
 not fsync directories, so a power failure could lose a WAL segment that counts as archived.
 """

@@ -41,7 +41,7 @@ def empty_dir(name: str, size: str, *, memory: bool = True) -> k8s.Volume:
 def tmp_volume(size: str = TMP_SIZE) -> k8s.Volume:
     """Return the volume for /tmp. It is in memory, so that a large file fails to write instead of evicting the pod.
 
-    It must fit the 16 MB WAL segment that ha/backup/archive_reader.py fetches to determine a backup's age.
+    It must fit the 16 MB WAL segment that ha/backup/restore/archive_reader.py fetches to determine a backup's age.
     """
     return empty_dir("tmp", size)
 

@@ -14,10 +14,7 @@ from typing import Any
 import yaml
 
 from synth.settings import Pgpool, Settings, SettingsError, derive
-from synth.settings.access_notes import access_notes
 from synth.settings.all_errors import MAX_ERRORS, combined, errors_of
-from synth.settings.architecture_notes import architecture_notes
-from synth.settings.backup_notes import backup_notes
 from synth.settings.combinations import check_demo_login, ineffective, without_unusable_preset_values
 from synth.settings.config_size import check_config_size
 from synth.settings.dotted_names import (
@@ -29,14 +26,11 @@ from synth.settings.dotted_names import (
     settings_of,
     type_of,
 )
-from synth.settings.exposure_notes import exposure_notes
 from synth.settings.files import parse_yaml, read, without_spelling
 from synth.settings.hints import why_foreign
 from synth.settings.implied_defaults import with_implied_defaults
 from synth.settings.input_limits import within_limits
-from synth.settings.patch_notes import patch_notes
 from synth.settings.presets import PRESETS
-from synth.settings.sizing_notes import sizing_notes
 from synth.settings.sources import (
     MEMORY_LIMIT,
     OTHER_NAMESPACE,
@@ -49,6 +43,12 @@ from synth.settings.sources import (
 )
 from synth.settings.timing import MIN_MONITOR_INTERVAL_S
 from synth.settings.unused_backup_settings import without_unused_backup_settings
+from synth.settings.warnings.access import access_notes
+from synth.settings.warnings.architecture import architecture_notes
+from synth.settings.warnings.backup import backup_notes
+from synth.settings.warnings.exposure import exposure_notes
+from synth.settings.warnings.patches import patch_notes
+from synth.settings.warnings.sizing import sizing_notes
 
 __all__ = ["RETIRED", "UsageError", "first_error", "from_mapping", "load", "meaning", "settings_of"]
 

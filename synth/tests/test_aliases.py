@@ -1,4 +1,4 @@
-"""Every import path and public name of `synth`, `chaos.checkers` and `chaos.events` in a release still works."""
+"""Every import path and public name of a release still works. CONTRIBUTING.md says which ones are public."""
 
 import ast
 import importlib
@@ -14,7 +14,9 @@ from synth.aliases import MODULES, NAMES
 from synth.toolchain import prepare
 
 ROOT = Path(__file__).parents[2]
-PROMISED = ("synth", "chaos/checkers", "chaos/events.py")
+PROMISED = ("kube_flask", "synth", "chaos/checkers", "chaos/events.py")
+BUILD_HOOK = "kube_flask.shipped"
+"""Only hatchling runs this module, and no wheel has it."""
 
 
 def public_names(commit):
@@ -30,6 +32,7 @@ def public_names(commit):
             if file.name.endswith(".py") and "/tests/" not in file.name:
                 module = file.name.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
                 found[module] = declared(ast.parse(files.extractfile(file).read()))
+    found.pop(BUILD_HOOK, None)
     return found
 
 
@@ -43,12 +46,10 @@ def declared(tree):
 @pytest.mark.parametrize("commit", [COMMIT, FIFTH, FOURTH, THIRD, SECOND], ids=lambda commit: commit[:7])
 def test_released_names_can_be_imported(commit):
     prepare()
-    missing = [
-        f"{module}.{name}"
-        for module, names in public_names(commit).items()
-        for name in names
-        if not hasattr(importlib.import_module(module), name)
-    ]
+    missing = []
+    for path, names in public_names(commit).items():
+        module = importlib.import_module(path)
+        missing += [f"{path}.{name}" for name in names if not hasattr(module, name)]
     assert missing == []
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from synth.settings import Backup, SettingsError
-from synth.settings.backup_notes import backup_notes
 from synth.settings.load import UsageError, load
+from synth.settings.warnings.backup import backup_notes
 
 VOLUME = "backup.kind=volume"
 S3 = ["backup.kind=s3", "backup.bucket=acme-db"]

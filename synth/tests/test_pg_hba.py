@@ -9,7 +9,7 @@ import pytest
 from ha.postgres.config.hba_rules import valid_rules
 from synth.settings import Settings, pg_hba
 from synth.settings.load import UsageError, load
-from synth.settings.sizing_notes import sizing_notes
+from synth.settings.warnings.sizing import sizing_notes
 
 SHOP = "hostssl shop shop 10.0.0.0/8 scram-sha-256"
 

@@ -7,7 +7,7 @@ import pytest
 from ha.postgres.config.derived_parameters import QueryLimits
 from synth.settings.derived_parameters import query_limits
 from synth.settings.load import UsageError, load
-from synth.settings.parameter_warnings import parameter_warnings
+from synth.settings.warnings.parameters import parameter_warnings
 
 USUAL = {"temp_file_limit": "3072MB"}
 

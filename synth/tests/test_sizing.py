@@ -13,7 +13,7 @@ from synth.settings import Settings, derive, parameters
 from synth.settings.derived_parameters import of_pod, of_volume
 from synth.settings.load import UsageError, load
 from synth.settings.presets import PRESETS
-from synth.settings.sizing_notes import DEFAULT_RESERVED, sizing_notes
+from synth.settings.warnings.sizing import DEFAULT_RESERVED, sizing_notes
 from synth.tests.platform import ha_json
 
 LARGE = ("postgres.resources.cpu=16", "postgres.resources.memory=64Gi", "storage.size=2Ti")

@@ -10,7 +10,7 @@ from chaos.bench.overhead import Spent, Usage, spent, tps_in
 from chaos.bench.plan import CPU, DATABASES, OURS, RECONNECT, REQUEST
 from chaos.bench.session import RECORDS
 from chaos.bench.tests.made import SETUP, record, session_in
-from chaos.targets.target import TargetError
+from chaos.target import TargetError
 
 BEFORE = {
     ("poolers", "a", 1): Usage(0, 5, 0),

@@ -21,10 +21,10 @@ from chaos.faults.tests.fakes import FakeCluster, pod
 from chaos.observers.recorder import DEADLINE
 from chaos.progress import SILENT
 from chaos.run import Recording
+from chaos.target import TargetFacts
 from chaos.targets.health import Server
 from chaos.targets.kind_entry import TEST_PORTS
 from chaos.targets.loads.bulk import ROWS_PER_MB
-from chaos.targets.target import TargetFacts
 
 
 @pytest.fixture

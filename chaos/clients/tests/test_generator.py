@@ -27,7 +27,7 @@ from chaos.clients.tests.driving import (
 from chaos.conftest import Postgres
 from chaos.events import Attempt, Decision, Operation, Read
 from chaos.history import History, read
-from chaos.targets.target import TargetError
+from chaos.target import TargetError
 
 PROMISED_S = 0.01
 

@@ -17,7 +17,7 @@ from chaos.faults.kinds import KINDS
 from chaos.faults.nodes import CORDONED, MANIFEST_ASIDE, MANIFEST_BACK, NodeDrained, to_evict
 from chaos.faults.tests.conftest import sh
 from chaos.faults.tests.fakes import FakeCluster, pod
-from chaos.targets.target import TargetError, wait_until
+from chaos.target import TargetError, wait_until
 
 AIMED = {
     "member": "postgres-0",

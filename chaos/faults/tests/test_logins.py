@@ -13,7 +13,7 @@ from chaos.faults.logins import LOGIN_FAULTS, LoginStorm, SlowLogins
 from chaos.faults.name_servers import DNS_FAULTS
 from chaos.faults.pages import PAGE_FAULTS
 from chaos.observers.sql import Line, QueryFailed
-from chaos.targets.target import wait_until
+from chaos.target import wait_until
 
 SESSIONS = "SELECT sessions FROM pg_stat_database WHERE datname = current_database()"
 

@@ -13,7 +13,7 @@ from chaos.conftest import Postgres
 from chaos.events import Sample
 from chaos.history import History, read
 from chaos.observers.sql import Line, QueryFailed, node_samples, query_pool_view, view_of
-from chaos.targets.target import Observer
+from chaos.target import Observer
 from ha.tests.local_postgres import free_port
 
 

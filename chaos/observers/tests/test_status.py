@@ -13,7 +13,7 @@ from chaos.kube import KubeError
 from chaos.observers import status
 from chaos.observers.status import StatusObserver
 from chaos.observers.watch import Watch
-from chaos.targets.target import wait_until
+from chaos.target import wait_until
 
 RATE = 20.0
 HEALTHY = """echo '{"healthy": true, "why": []}'"""

@@ -9,7 +9,7 @@ from chaos.clients.tests.driving import eventually
 from chaos.events import Decision, Health, Machine
 from chaos.history import History, read
 from chaos.observers.watch import RESTORED, HealthObserver, KernelLog, MachineLoad, Watch, cpu_load, ticks
-from chaos.targets.target import Target
+from chaos.target import Target
 
 
 class Observing:

@@ -8,7 +8,7 @@ from chaos.clients.postgres import open_connection
 from chaos.conftest import Postgres
 from chaos.pairs.conditions import IN_STATE, hold
 from chaos.pairs.plan import OF_SESSION
-from chaos.targets.target import wait_until
+from chaos.target import wait_until
 
 SHOWN = {"idle": {"idle"}, "aborted": {"aborted"}, "copy": {"copy"}, "lock": {"idle", "lock"}}
 

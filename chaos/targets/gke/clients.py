@@ -13,9 +13,9 @@ from typing import Any
 from chaos.events import Event, parse
 from chaos.history import History
 from chaos.observers.on_node import shifted
+from chaos.target import TargetError
 from chaos.targets.client_plan import Plan
 from chaos.targets.gke.nodes import JOB, Command, CommandRunner, into_pod
-from chaos.targets.target import TargetError
 from cluster.gke.settings import GkeSettings
 
 SYNC_S = 2.0

@@ -17,11 +17,11 @@ from chaos.kube import Kube, NodeInfo, PodInfo
 from chaos.observers import recorder
 from chaos.observers.on_node import command
 from chaos.run import check
+from chaos.target import MARK, Fault
 from chaos.targets.clients import role_of
 from chaos.targets.gke.clients import inside, pings
 from chaos.targets.gke.gke_target import GkeTarget, as_settings_error, settings_of
 from chaos.targets.gke.nodes import CALL_S, SHELL_DAEMONSET, Command, CommandRunner, kubectl
-from chaos.targets.target import MARK, Fault
 from cluster.gke.plan import guard, to_remove
 from cluster.gke.run import DOWN_IN_CLUSTER, Run
 from cluster.gke.settings import GkeSettings

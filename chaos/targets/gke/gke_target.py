@@ -33,6 +33,7 @@ from chaos.history import History
 from chaos.kube import COMPONENT, MANAGER, Kube, KubeError, NodeInfo, PodInfo
 from chaos.observers.on_node import Place, shifted
 from chaos.settings import SettingsError
+from chaos.target import MARK, Load, TargetError, TargetFacts
 from chaos.targets import health
 from chaos.targets.client_plan import Plan
 from chaos.targets.clients import POOLED, PORT, TODO, Role, role_of
@@ -56,7 +57,6 @@ from chaos.targets.kubernetes import (
     password_of,
     workload_counts,
 )
-from chaos.targets.target import MARK, Load, TargetError, TargetFacts
 from cluster.gke.cli import settings_from_args
 from cluster.gke.plan import guard, is_reachable, to_remove
 from cluster.gke.run import DOWN_IN_CLUSTER, Run

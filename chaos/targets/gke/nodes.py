@@ -18,7 +18,7 @@ from chaos.faults.kinds import KINDS as ALL
 from chaos.faults.kinds import FaultKind
 from chaos.faults.nodes import wait_ready
 from chaos.kube import COMPONENT
-from chaos.targets.target import wait_until
+from chaos.target import wait_until
 from cluster.gke.settings import GkeSettings
 from cluster.gke.tool import PROGRAMS, named
 from cluster.kubectl import EXEC_EXIT_NOTICE, Kubectl

@@ -20,8 +20,8 @@ from chaos.clients.ledger import REPLAYED, WRITTEN, one_line_error
 from chaos.deadlines import DEADLINES
 from chaos.events import BULK, Decision, Operation, Outcome
 from chaos.observers.recorder import explain, settle
+from chaos.target import TargetError, wait_until
 from chaos.targets.loads.in_flight import CONNECT, INSERT, TABLE, Superuser
-from chaos.targets.target import TargetError, wait_until
 
 ROWS_PER_MB = 3456
 """The table's rows per megabyte: 27 rows of 288 bytes fit into an 8 kB page."""

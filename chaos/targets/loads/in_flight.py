@@ -27,7 +27,7 @@ from chaos.clients.postgres import Endpoint, Login, open_connection
 from chaos.events import Decision, Operation, Outcome
 from chaos.experiment import LoadKind
 from chaos.history import History
-from chaos.targets.target import TargetError, retry_call, wait_until
+from chaos.target import TargetError, retry_call, wait_until
 
 WORKLOAD = "load@"
 """The workload name prefix of these writes. They have no fixed rate, so no downtime is measured for them."""

@@ -18,8 +18,8 @@ from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.events import Decision
 from chaos.experiment import PgbenchLoad
 from chaos.history import History
+from chaos.target import TargetError
 from chaos.targets.clients import Clients
-from chaos.targets.target import TargetError
 
 NAME = "kube-flask-chaos-crowd"
 END_S = 30.0

@@ -5,9 +5,9 @@ import pytest
 from chaos.clients.postgres import Endpoint
 from chaos.clients.tests.driving import attempt, drive
 from chaos.conftest import Postgres
+from chaos.target import TargetError
 from chaos.targets.clients import POOLED, SUMMARIES, Clients, Role
 from chaos.targets.kind_node_ports import addresses
-from chaos.targets.target import TargetError
 from ha.tests.local_postgres import free_port
 
 MEMBERS = ("postgres-0", "postgres-1")

@@ -14,8 +14,8 @@ from chaos.events import Sample
 from chaos.experiment import KIND_ONLY, Experiment, ExperimentError, load, names
 from chaos.history import History, read
 from chaos.observers.sql import node_samples
+from chaos.target import TargetError
 from chaos.targets.dsn import DsnTarget, ShellFault, for_endpoint, hosts_in, parse, sync_standbys
-from chaos.targets.target import TargetError
 
 SECRET = "hunter2"
 ADDRESSES = {"db.example": "192.0.2.7", "other.example": "192.0.2.8"}

@@ -7,9 +7,9 @@ import pytest
 
 from chaos.faults import kind_nodes
 from chaos.faults.tests.fakes import FakeCluster
+from chaos.target import TargetError
 from chaos.targets import kind_entry, kind_node_ports
 from chaos.targets.kind_entry import LOOPBACK, TEST_PORTS, Entry, answers, find_entry
-from chaos.targets.target import TargetError
 from cluster.kind import kind_cluster
 from ha.tests.local_postgres import free_port
 

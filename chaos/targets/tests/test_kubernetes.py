@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from chaos.mutants.table import find
+from chaos.target import TargetError
 from chaos.targets.health import Server
 from chaos.targets.kind import applied
 from chaos.targets.kubernetes import VERSION_LABEL, CompoundFault, Snapshot, aim, facts_of
-from chaos.targets.target import TargetError
 from cluster.manifests import documents
 from synth.settings import RELEASE
 

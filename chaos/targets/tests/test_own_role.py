@@ -19,6 +19,7 @@ from chaos.faults.kinds import TODO_POD_LOST
 from chaos.history import read
 from chaos.kube import Kube, KubeError
 from chaos.run import run_experiment
+from chaos.target import TargetError
 from chaos.targets import clients, kind
 from chaos.targets.client_plan import Plan
 from chaos.targets.clients import HTTP, TODO, Addresses, Clients, Role, role_of
@@ -28,7 +29,6 @@ from chaos.targets.kind import KindTarget
 from chaos.targets.kind_entry import LOOPBACK, Entry
 from chaos.targets.kind_node_ports import addresses
 from chaos.targets.kubernetes import password_of, workload_counts
-from chaos.targets.target import TargetError
 from cluster.settings import Settings as ClusterSettings
 
 SHOP = Role("shop", "shop", "db-shop", "password")

@@ -17,9 +17,9 @@ from typing import Any
 
 import pytest
 
-from cluster import deploy
 from cluster.__main__ import main
 from cluster.gke import cli, tool, waiting
+from cluster.kind import apply
 from cluster.settings import cache_dir
 
 FOLDER = Path(__file__).with_name("recorded")
@@ -44,7 +44,7 @@ class Tools:
         monkeypatch.setattr(subprocess, "Popen", self.started)
         monkeypatch.setattr(tool, "found", lambda: "all installed")
         monkeypatch.setattr(waiting, "POLL_S", 0.0)
-        monkeypatch.setattr(deploy, "round_trip", lambda url: None)
+        monkeypatch.setattr(apply, "round_trip", lambda url: None)
         monkeypatch.setattr(cli.publish, "by_content", self.wanted)
 
     @staticmethod

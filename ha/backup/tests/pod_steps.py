@@ -8,11 +8,11 @@ from dataclasses import replace
 
 import psycopg2
 
-from ha.backup.archive_reader import ArchiveReader
-from ha.backup.clone_from_backup import copy_backup
-from ha.backup.installation import Installation, Place
+from ha.backup.identity.copy_or_replacement import Installation, Place
 from ha.backup.pgbackrest import SESSION, PgBackRest
-from ha.backup.restore_from_backup import RecoveryTarget, Restoring
+from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.restore.clone_from_backup import copy_backup
+from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring
 from ha.base.process import run
 from ha.base.settings import Settings
 from ha.commands.restore_test import RestoreTest

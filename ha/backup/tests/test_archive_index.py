@@ -2,10 +2,10 @@
 
 import pytest
 
-from ha.backup.archive_index import IN_TURN, ArchiveIndex
-from ha.backup.archive_position import ArchiveTerm, segment_at
+from ha.backup.base_backups.completeness import assess, unbroken_since
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.completeness import assess, unbroken_since
+from ha.backup.wal_archiving.archive_index import IN_TURN, ArchiveIndex
+from ha.backup.wal_archiving.archive_position import ArchiveTerm, segment_at
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment
 from ha.quorum.record import Epoch
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ha.backup.archive_position import KEPT, end_of, histories, kept, segment_at
 from ha.backup.catalog import Stanza
+from ha.backup.wal_archiving.archive_position import KEPT, end_of, histories, kept, segment_at
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, ancestors, segment_named
 
 BEFORE = (

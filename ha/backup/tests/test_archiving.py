@@ -12,12 +12,12 @@ from unittest.mock import patch
 
 import pytest
 
-from ha.backup import archiving as tested
-from ha.backup.archiving import Archiving, Poll
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.installation import Installation, Place, Standing
-from ha.backup.installation_state import InstallationState
+from ha.backup.identity.copy_or_replacement import Installation, Place, Standing
+from ha.backup.identity.installation_state import InstallationState
 from ha.backup.pgbackrest import PgBackRest
+from ha.backup.wal_archiving import archiving as tested
+from ha.backup.wal_archiving.archiving import Archiving, Poll
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.monitoring.status import NodeStatus
@@ -357,7 +357,7 @@ def test_a_term_ends_also_during_the_back_off_after_a_failed_upload(primary):
 
 def test_uploads_that_keep_failing_become_an_error(primary, monkeypatch, caplog):
     monkeypatch.setattr("ha.base.logs.LASTING_S", 0)
-    monkeypatch.setattr("ha.backup.archiving.AGAIN_S", 0)
+    monkeypatch.setattr("ha.backup.wal_archiving.archiving.AGAIN_S", 0)
     primary.lead()
     primary.confirm(6 * SEGMENT_BYTES)
     primary.tool.is_away = True

@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from ha.backup import backups as tested
-from ha.backup.archive_position import segment_at
-from ha.backup.archiving import ArchiveTerm
-from ha.backup.backups import Backups
+from ha.backup.base_backups import backups as tested
+from ha.backup.base_backups.backups import Backups
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.failure import failed
 from ha.backup.lineage import began, mint
 from ha.backup.report import warnings
+from ha.backup.wal_archiving.archive_position import segment_at
+from ha.backup.wal_archiving.archiving import ArchiveTerm
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.cloning.clone import Abandoned

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from ha.backup.base_backups.schedule import due
 from ha.backup.catalog import (
     LOOK_BACK,
     Backup,
@@ -24,7 +25,6 @@ from ha.backup.catalog import (
     target_timeline,
 )
 from ha.backup.recovery_target import RecoveryPoint
-from ha.backup.schedule import due
 from ha.backup.wal_runs import Stretch, stretches
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.wal.wal_names import Ancestor, Segment

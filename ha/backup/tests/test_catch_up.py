@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from ha.backup import catch_up as tested
-from ha.backup.catch_up import catch_up, unarchived_segments
+from ha.backup.wal_archiving import catch_up as tested
+from ha.backup.wal_archiving.catch_up import catch_up, unarchived_segments
 from ha.base.settings import Settings
 from ha.net.http import ConnectionFailed, Response
 from ha.postgres.wal.wal_names import Segment

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.empty_start import PATIENCE_S, RECHECK_S
-from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable, keep_target
+from ha.backup.restore.empty_start import PATIENCE_S, RECHECK_S
+from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable, keep_target
 from ha.backup.succession import History
 from ha.base.settings import SettingsError
 from ha.base.tests.test_settings import backup_settings

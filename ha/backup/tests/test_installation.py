@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from ha.backup import installation_state
 from ha.backup.catalog import Stanza, _owner, annotation_options
-from ha.backup.installation import (
+from ha.backup.identity import installation_state
+from ha.backup.identity.copy_or_replacement import (
     SILENT_S,
     Installation,
     Place,
@@ -20,8 +20,8 @@ from ha.backup.installation import (
     at_start,
     while_moved,
 )
-from ha.backup.installation_report import installation_warnings, why_not_deletable
-from ha.backup.installation_state import FILE, InstallationState, place_of
+from ha.backup.identity.installation_report import installation_warnings, why_not_deletable
+from ha.backup.identity.installation_state import FILE, InstallationState, place_of
 from ha.backup.succession import History
 from ha.base.settings import Member
 from ha.postgres.conninfo import conninfo

@@ -11,10 +11,10 @@ from unittest.mock import MagicMock, Mock
 import psycopg2
 import pytest
 
-from ha.backup import restore_in_place
-from ha.backup.archiving import ArchivePosition, ArchiveTerm
-from ha.backup.restore_from_backup import RecoveryTarget
-from ha.backup.restore_in_place import NOT_STOPPED, InPlaceRestore
+from ha.backup.restore import restore_in_place
+from ha.backup.restore.restore_from_backup import RecoveryTarget
+from ha.backup.restore.restore_in_place import NOT_STOPPED, InPlaceRestore
+from ha.backup.wal_archiving.archiving import ArchivePosition, ArchiveTerm
 from ha.postgres.data_directory import Volume
 from ha.postgres.wal.wal_names import Segment, segment_of
 from ha.tests.local_cluster import local_cluster

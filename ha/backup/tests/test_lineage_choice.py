@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from ha.backup.installation import Installation
-from ha.backup.lineage_choice import LineageChoice
+from ha.backup.identity.copy_or_replacement import Installation
+from ha.backup.wal_archiving.lineage_choice import LineageChoice
 from ha.databases.platform_tables import ARCHIVE
 from ha.tests.local_postgres import await_row, local_postgres
 

@@ -7,10 +7,10 @@ from functools import partial
 
 import pytest
 
-from ha.backup.archive_folders import RECENT
-from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, Stanza, choose
 from ha.backup.recovery_target import RecoveryPoint
+from ha.backup.restore.archive_folders import RECENT
+from ha.backup.restore.archive_reader import ArchiveReader
 from ha.commands.restore import RestoreRefused, find_backups
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, segment_named, show_lsn
 

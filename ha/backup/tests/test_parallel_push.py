@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.parallel_push import WINDOW, unbroken_end
 from ha.backup.pgbackrest import PgBackRest
 from ha.backup.tests.test_archiving import LINEAGE, Primary, opened
+from ha.backup.wal_archiving.parallel_push import WINDOW, unbroken_end
 from ha.base.process import CommandFailed
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from ha.backup.archive_reader import NEXT, ArchiveReader
 from ha.backup.catalog import Backup, Stanza, choose
 from ha.backup.pgbackrest import SESSION, PgBackRest
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.repository_config import configuration
+from ha.backup.restore.archive_reader import NEXT, ArchiveReader
 from ha.base.settings import Settings, SettingsError
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment, segment_named

@@ -10,11 +10,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from ha.backup import restore_from_backup as tested
-from ha.backup.archive_reader import ArchiveReader
 from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.recovery_target import RecoveryPoint
-from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable, recovery_options
+from ha.backup.restore import restore_from_backup as tested
+from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable, recovery_options
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
 from ha.tests.stand_ins import World
@@ -203,6 +203,6 @@ def test_a_replay_gets_replaced_keys(world, monkeypatch, tmp_path):
         beat()
         raise OSError((restoring.tool.folder / "reader.conf").read_text())
 
-    monkeypatch.setattr("ha.backup.restore_from_backup.recovered_server", replay)
+    monkeypatch.setattr("ha.backup.restore.restore_from_backup.recovered_server", replay)
     with pytest.raises(OSError, match="repo1-s3-key=new"):
         restoring._finish(Stanza("a"), RecoveryPoint(), "1")

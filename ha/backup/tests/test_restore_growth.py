@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from ha.backup import restore_growth
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.restore_from_backup import RecoveryTarget, Restoring, Unreachable
-from ha.backup.restore_growth import wait_for_space
+from ha.backup.restore import restore_growth
+from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable
+from ha.backup.restore.restore_growth import wait_for_space
 from ha.backup.tests.test_restore_from_backup import Archive
 from ha.base.tests.test_settings import parse
 from ha.postgres.cloning.clone import Abandoned

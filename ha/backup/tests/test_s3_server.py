@@ -17,10 +17,10 @@ from urllib.parse import quote
 
 import pytest
 
-from ha.backup import s3_server
 from ha.backup.failure import STORE_FULL
-from ha.backup.s3_server import Folder, Server
-from ha.backup.signature import Keys, is_signed, signature
+from ha.backup.s3 import s3_server
+from ha.backup.s3.s3_server import Folder, Server
+from ha.backup.s3.signature import Keys, is_signed, signature
 from ha.net import certificate_reload
 
 KEYS = Keys("kube-flask", "hidden")

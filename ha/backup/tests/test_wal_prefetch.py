@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from ha.backup import wal_prefetch
-from ha.backup.wal_prefetch import AHEAD, FETCHES, WalPrefetch
+from ha.backup.restore import wal_prefetch
+from ha.backup.restore.wal_prefetch import AHEAD, FETCHES, WalPrefetch
 from ha.postgres.wal.wal_names import Segment
 
 WHOLE = "printf early >$0"

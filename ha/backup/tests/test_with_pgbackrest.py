@@ -16,18 +16,19 @@ from types import SimpleNamespace
 import pytest
 from rich.console import Console
 
-from ha.backup import pgbackrest, repository_config, s3_server
-from ha.backup.archive_index import ArchiveIndex
-from ha.backup.archive_position import ArchiveTerm
-from ha.backup.archive_reader import ArchiveReader
-from ha.backup.backups import READ_EVERY_S
-from ha.backup.completeness import assess
-from ha.backup.expiry import Expiry, full_backups_to_keep
+from ha.backup import pgbackrest, repository_config
+from ha.backup.base_backups.backups import READ_EVERY_S
+from ha.backup.base_backups.completeness import assess
+from ha.backup.base_backups.expiry import Expiry, full_backups_to_keep
 from ha.backup.failure import failed
-from ha.backup.installation import Installation, Place
+from ha.backup.identity.copy_or_replacement import Installation, Place
 from ha.backup.recovery_target import RecoveryPoint
-from ha.backup.s3_server import Folder, Server
-from ha.backup.signature import Keys
+from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.s3 import s3_server
+from ha.backup.s3.s3_server import Folder, Server
+from ha.backup.s3.signature import Keys
+from ha.backup.wal_archiving.archive_index import ArchiveIndex
+from ha.backup.wal_archiving.archive_position import ArchiveTerm
 from ha.base.process import CommandFailed, run
 from ha.base.tests.test_settings import backup_settings
 from ha.commands.status import Report, render
@@ -247,7 +248,7 @@ def test_the_warnings_follow_the_repository(small_volume, repository, world, mon
     archiving.lineage, archiving.is_open, archiving.archived = LINEAGE, True, tool.stanza(LINEAGE).last
     monkeypatch.setattr(world.postgres, "query", lambda *_, **__: [(int(time.time()),)])
     # A lineage that has just begun may have a window of any length.
-    monkeypatch.setattr("ha.backup.completeness.began", lambda _: datetime.now(UTC))
+    monkeypatch.setattr("ha.backup.base_backups.completeness.began", lambda _: datetime.now(UTC))
     endpoints = Endpoints(world.instance, world.decider)
 
     def reported():

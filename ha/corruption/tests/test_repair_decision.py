@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from ha.backup.catalog import Backup, Span
-from ha.backup.clone_from_backup import newest_intact
-from ha.backup.restore_from_backup import intact_first
+from ha.backup.restore.clone_from_backup import newest_intact
+from ha.backup.restore.restore_from_backup import intact_first
 from ha.corruption.repair_attempts import RepairAttempts
 from ha.corruption.repair_decision import (
     SUSPENDED,

@@ -115,7 +115,7 @@ def test_an_operation_whose_thread_cannot_start_is_refused_and_frees_the_slot(wo
     world.actions.run_as_primary()
     world.instance.voter.leads, world.instance.voter.following = FOUR, None
     thread = Mock(start=Mock(side_effect=RuntimeError("can't start new thread")))
-    monkeypatch.setattr("ha.decider.act.threading.Thread", lambda **_: thread)
+    monkeypatch.setattr("ha.decider.executor.threading.Thread", lambda **_: thread)
     for request in (SwitchoverRequest(None), *[Upgrade()] * 3):
         assert ask(request).result() == Reply(False, "can't start new thread")
         assert world.decider.state is State.PRIMARY

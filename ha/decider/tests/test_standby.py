@@ -13,7 +13,7 @@ from ha.base.settings import Member
 from ha.base.timeouts import NO_WAL_S, RANK_S, STUCK_S, DetectionTimes
 from ha.decider import observe
 from ha.decider.conditions import may_restart_for_logins
-from ha.failover import actions
+from ha.failover import server_control
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.monitoring.login_check import Logins
 from ha.postgres.monitoring.status import Gone, NodeStatus, Replica
@@ -479,7 +479,7 @@ def test_an_inconsistent_standby_that_gets_no_wal_is_cloned(
 def test_a_standby_with_an_unreached_timeline_restarts_before_an_election(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(actions, "find_unreached", lambda _: ["00000003.history"])
+    monkeypatch.setattr(server_control, "find_unreached", lambda _: ["00000003.history"])
     [done] = ticks(world, 1, ALONE, DOWN)
     assert done == "stop: it has the history file of a timeline from which it received no WAL"
 
@@ -488,7 +488,7 @@ def test_a_standby_with_an_unreached_timeline_restarts_before_an_election(
 def test_a_standby_with_an_unreached_timeline_restarts_before_following_a_primary_without_it(
     world: World, monkeypatch: pytest.MonkeyPatch, went_on: bool
 ) -> None:
-    monkeypatch.setattr(actions, "find_unreached", lambda _: ["00000002.history"])
+    monkeypatch.setattr(server_control, "find_unreached", lambda _: ["00000002.history"])
     assert isinstance(NEWER.memory, Record)
     history = NEWER.memory.history if went_on else (HISTORY[0], Term(SIX, 50, 2))
     world.others.say["postgres-0"] = replace(NEWER, memory=replace(NEWER.memory, history=history))

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ha.decider import act, observe
+from ha.decider import executor, observe
 from ha.decider.conditions import MAX_FAILED_STARTS
 from ha.decider.state import State
 from ha.failover.rejoin import Plan
@@ -29,7 +29,7 @@ class Failing:
         volume = world.instance.volume
         world.postgres.up = False
         world.remember(MINE)
-        monkeypatch.setattr(act, "restart_in_s", lambda deaths: 0.0)
+        monkeypatch.setattr(executor, "restart_in_s", lambda deaths: 0.0)
         monkeypatch.setattr(observe, "listed_members", lambda *_: 3)
         monkeypatch.setattr(volume, "disk_space", lambda: DiskSpace(self.free_mb * MB, 10000 * MB))
         monkeypatch.setattr(

@@ -9,7 +9,7 @@ from ha.base import timeouts
 from ha.decider.state import State
 from ha.decider.tests.test_primary import FOLLOWER, NEWER, primary  # noqa: F401
 from ha.failover.election import ElectionResult
-from ha.failover.resizing import Plan
+from ha.failover.scaling import Plan
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.monitoring.login_check import Logins
 from ha.postgres.monitoring.status import NodeStatus, Replica

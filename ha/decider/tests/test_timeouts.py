@@ -2,7 +2,7 @@
 
 import pytest
 
-from ha.backup.restore_in_place import BATCH_S, HOLD_S, PUSH_S
+from ha.backup.restore.restore_in_place import BATCH_S, HOLD_S, PUSH_S
 from ha.base import timeouts as t
 from ha.base.poll_interval import CALM_PERIOD_S
 from ha.commands import restore_steps, upgrade

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from ha.decider.act import Executor
 from ha.decider.action import Disown
+from ha.decider.executor import Executor
 from ha.failover.acknowledged_wal import next_acknowledged, why_not_on
 from ha.postgres.data_directory import Acknowledged
 from ha.postgres.monitoring.status import CLOSED, NodeStatus

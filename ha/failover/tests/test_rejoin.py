@@ -26,7 +26,7 @@ from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.monitoring.status import NodeStatus, as_peer, peers_of
 from ha.postgres.wal.tests.test_wal_end import write
 from ha.postgres.wal.wal_end import partial_record
-from ha.quorum.next_action import Follow, StartElection, Stay
+from ha.quorum.follow_or_elect import Follow, StartElection, Stay
 from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Position, Record, Term
 from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts

@@ -11,8 +11,8 @@ from prometheus_client import CONTENT_TYPE_LATEST, Metric
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.parser import text_string_to_metric_families
 
-from ha.backup.installation import Installation, Standing
-from ha.backup.installation_report import identity_family
+from ha.backup.identity.copy_or_replacement import Installation, Standing
+from ha.backup.identity.installation_report import identity_family
 from ha.decider.requests import Reply
 from ha.net.http import PREFIX, Route, metrics_text, registry
 from ha.node import api

@@ -117,7 +117,7 @@ class NodeStatus:
         upgrading: this instance was primary, and is down for a major upgrade.
         reaches: whether each pooler and demo application pod answers this instance, by address.
         site: what ha/site reports; empty without the setting `site`.
-        installation: the installation's identity (ha/backup/installation.py); empty from an older agent.
+        installation: the installation's identity (ha/backup/identity/); empty from an older agent.
 
     """
 

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from ha.quorum.candidacy import Next, count, next_try
+from ha.quorum.follow_or_elect import Follow, Reclone, Release, StartElection, StepDown, why_not_follow
 from ha.quorum.model.state import EARLIER, NO_EPOCH, Instance, State
 from ha.quorum.model.system import System
-from ha.quorum.next_action import Follow, Reclone, Release, StartElection, StepDown, why_not_follow
 from ha.quorum.record import NEVER, Epoch, Lost, Position, Record
 from ha.quorum.recovery import Unlock, may_unlock
 from ha.quorum.sizes import largest, merged, sizes_of, sizes_that_count

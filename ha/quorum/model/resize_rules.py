@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from ha.quorum import candidacy, next_action, recovery, vote
+from ha.quorum import candidacy, follow_or_elect, recovery, vote
 from ha.quorum.candidacy import Verdict
+from ha.quorum.follow_or_elect import NextAction
 from ha.quorum.model.rules import History, Rules
-from ha.quorum.next_action import NextAction
 from ha.quorum.record import Epoch, Memory, Quorum, Record, Sizes
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, merged, newest, sizes_of, sizes_that_count
 from ha.quorum.vote import Answer, Bound, Facts, Peer, Refused, Request, Silent
@@ -53,7 +53,7 @@ def _not_recorded(quorum: Quorum, record: Memory, facts: Facts, request: Request
 
 
 def _sizes_not_adopted(record: Memory, epoch: Epoch, history: History | None, sizes: Sizes) -> Bound | str:
-    return next_action.follow(record, epoch, history, sizes_of(record))
+    return follow_or_elect.follow(record, epoch, history, sizes_of(record))
 
 
 def _outsiders_vote(quorum: Quorum, record: Memory, facts: Facts, answers: Mapping[int, Answer]) -> Verdict:
@@ -92,7 +92,7 @@ def _with_distorted_peers(distort: Callable[[Peer], Peer]) -> Rules:
         quorum: Quorum, record: Memory, facts: Facts, peers: Sequence[Peer], *, election_due: bool
     ) -> NextAction:
         respondents = [distort(peer) for peer in peers]
-        return next_action.next_action(quorum, record, facts, respondents, election_due=election_due)
+        return follow_or_elect.next_action(quorum, record, facts, respondents, election_due=election_due)
 
     return Rules(decide=decide)
 

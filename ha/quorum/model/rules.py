@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from operator import attrgetter
 
-from ha.quorum import archivable, candidacy, next_action, recovery, timeline, vote
+from ha.quorum import archivable, candidacy, follow_or_elect, recovery, timeline, vote
 from ha.quorum.candidacy import EpochState, Verdict
-from ha.quorum.next_action import NextAction
+from ha.quorum.follow_or_elect import NextAction
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes, Term
 from ha.quorum.sizes import sizes_that_count
 from ha.quorum.timeline import RejoinMethod
@@ -57,15 +57,15 @@ class Rules:
     lead: Callable[[Memory, Facts, Epoch], Bound | Refused | Silent] = candidacy.lead
     close: Callable[[Record], Record] = candidacy.close
     says: Callable[[Memory, Epoch], EpochState] = candidacy.epoch_state
-    release: Callable[[Record, Mapping[Epoch, EpochState]], Record] = next_action.release
-    follow: Callable[[Memory, Epoch, History | None, Sizes], Bound | str] = next_action.follow
+    release: Callable[[Record, Mapping[Epoch, EpochState]], Record] = follow_or_elect.release
+    follow: Callable[[Memory, Epoch, History | None, Sizes], Bound | str] = follow_or_elect.follow
     restart: Callable[[Memory], Bound | Lost] = recovery.restart
     rebuild: Callable[[Quorum, Mapping[int, Memory], Mapping[int, int], Collection[int]], Record | str] = (
         recovery.rebuilt_record
     )
     way_back: Callable[[History, int, History], RejoinMethod] = timeline.rejoin_method
     may_fetch: Callable[[History, int, History, int], bool] = timeline.continues
-    decide: Callable[..., NextAction] = next_action.next_action
+    decide: Callable[..., NextAction] = follow_or_elect.next_action
     may_leave: Callable[[int, int], bool] = archivable.may_archive
     asked: Callable[[Memory, int], int] = _asked
     standby_names: Callable[[Quorum], Quorum] = _of_its_epoch
@@ -177,7 +177,7 @@ def _majority(quorum: Quorum, record: Memory, facts: Facts, answers: Mapping[int
 
 
 def _unbound(record: Memory, epoch: Epoch, history: History | None, sizes: Sizes) -> Bound | str:
-    bound = next_action.follow(record, epoch, history, sizes)
+    bound = follow_or_elect.follow(record, epoch, history, sizes)
     if isinstance(bound, Bound) and isinstance(record, Record):
         bound = replace(bound, record=replace(bound.record, floor=record.floor, promise=record.promise))
     return bound

@@ -11,9 +11,9 @@ from dataclasses import replace
 from typing import Any, Concatenate, ParamSpec
 
 from ha.quorum.candidacy import EpochState
+from ha.quorum.follow_or_elect import adopt
 from ha.quorum.model.rules import Rules
 from ha.quorum.model.state import BLANK, NO_EPOCH, Instance, Instances
-from ha.quorum.next_action import adopt
 from ha.quorum.record import NEVER, STRIDE, Epoch, Lost, Position, Quorum, Record, Sizes
 from ha.quorum.sizes import sizes_of
 from ha.quorum.timeline import RejoinMethod, noted_timeline, written

@@ -14,6 +14,7 @@ from dataclasses import replace
 from itertools import product
 from operator import attrgetter
 
+from ha.quorum.follow_or_elect import Follow, Reclone
 from ha.quorum.model.archive import clash
 from ha.quorum.model.state import (
     BLANK,
@@ -32,7 +33,6 @@ from ha.quorum.model.state import (
     initial_instance,
 )
 from ha.quorum.model.steps import Steps
-from ha.quorum.next_action import Follow, Reclone
 from ha.quorum.record import Epoch, Quorum, Record, Sizes
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, lacks, merged, sizes_of
 from ha.quorum.timeline import position

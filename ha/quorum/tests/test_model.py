@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from ha.quorum import next_action
+from ha.quorum import follow_or_elect
+from ha.quorum.follow_or_elect import NextAction, Release, StartElection, Stay, StepDown
 from ha.quorum.model import healed
 from ha.quorum.model.configs import UNIT, WEAK, same_bounds
 from ha.quorum.model.explore import explore, show
@@ -15,7 +16,6 @@ from ha.quorum.model.resize_configs import WEAK_LIVENESS
 from ha.quorum.model.rules import REAL, Rules
 from ha.quorum.model.state import Budget, Config
 from ha.quorum.model.system import System
-from ha.quorum.next_action import NextAction, Release, StartElection, Stay, StepDown
 from ha.quorum.record import Memory, Quorum
 from ha.quorum.vote import Facts, Peer
 
@@ -59,7 +59,7 @@ def _unless(kind: type[NextAction]) -> Rules:
     def decide(
         quorum: Quorum, memory: Memory, facts: Facts, peers: list[Peer], *, election_due: bool
     ) -> NextAction:
-        chosen = next_action.next_action(quorum, memory, facts, peers, election_due=election_due)
+        chosen = follow_or_elect.next_action(quorum, memory, facts, peers, election_due=election_due)
         return Stay("weakened") if isinstance(chosen, kind) else chosen
 
     return Rules(decide=decide)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ha.quorum.candidacy import count, start_election
-from ha.quorum.next_action import Follow, Reclone, StartElection, Stay, follow, next_action
+from ha.quorum.follow_or_elect import Follow, Reclone, StartElection, Stay, follow, next_action
 from ha.quorum.record import GENESIS, Epoch, Lost, Memory, Position, Quorum, Record, Sizes, Term
 from ha.quorum.recovery import Unlock, may_unlock, rebuilt_record
 from ha.quorum.sizes import is_majority, lacks, largest, merged, newest, proposed, sizes_that_count

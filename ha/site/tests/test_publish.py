@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from ha.backup.installation import Installation, Standing
+from ha.backup.identity.copy_or_replacement import Installation, Standing
 from ha.site.claim import Claim
 from ha.site.marker import Kind, Marker
 from ha.site.publish import next_entry

@@ -13,12 +13,12 @@ import pytest
 
 from chaos.events import Operation, dump
 from chaos.kube import NodeInfo, PodInfo
+from chaos.target import TargetError
 from chaos.targets.gke.clients import collected, offset_of
 from chaos.targets.gke.gke_target import clients_node, helpers, job, packed
 from chaos.targets.gke.nodes import Command, VirtualMachine, instances_in, into_pod, shells_in
 from chaos.targets.health import Server, servers_in
 from chaos.targets.kubernetes import Snapshot, aim
-from chaos.targets.target import TargetError
 from cluster.gke.settings import GkeSettings
 from cluster.gke.tests.examples import SETTINGS
 from synth.settings.load import load

@@ -15,12 +15,12 @@ from chaos.clients.tests.driving import eventually
 from chaos.conftest import Postgres
 from chaos.faults.control import RUN_S, Control, FaultError
 from chaos.history import History
+from chaos.target import TargetError
 from chaos.targets.client_plan import Plan
 from chaos.targets.gke import nodes as gke_nodes
 from chaos.targets.gke.clients import RemoteLoad
 from chaos.targets.gke.dry_run import DryRunCluster
 from chaos.targets.gke.nodes import CALL_S, KINDS, Command, CommandRunner, GkeNodes
-from chaos.targets.target import TargetError
 from cluster.gke.tests.examples import SETTINGS
 from cluster.kubectl import EXEC_EXIT_NOTICE
 

@@ -16,12 +16,12 @@ from chaos.faults.control import FaultError
 from chaos.history import read
 from chaos.kube import Kube
 from chaos.run import run_experiment
+from chaos.target import TargetError
 from chaos.targets.client_plan import Plan
 from chaos.targets.gke.dry_run import DryRunCluster
 from chaos.targets.gke.gke_target import GkeTarget
 from chaos.targets.gke.nodes import CALL_S, Command
 from chaos.targets.gke.tests.test_nodes import LocalRunner
-from chaos.targets.target import TargetError
 from cluster.gke.tests.examples import ROOT, made
 
 MEMBER = "postgres-0"

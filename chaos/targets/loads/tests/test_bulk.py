@@ -11,10 +11,10 @@ from chaos.clients.tests.driving import operations
 from chaos.conftest import Postgres
 from chaos.experiment import BulkKind
 from chaos.history import History
+from chaos.target import TargetError
 from chaos.targets.loads import bulk
 from chaos.targets.loads.bulk import BULK_LOADS, BulkLoad, bulk_load
 from chaos.targets.loads.tests.test_in_flight import LEFT, client
-from chaos.targets.target import TargetError
 
 
 def load_of(postgres: Postgres, history: History, kind: BulkKind, user: str = "todo") -> BulkLoad:

@@ -12,10 +12,10 @@ from chaos.conftest import Postgres
 from chaos.events import Operation, Outcome
 from chaos.experiment import LoadKind
 from chaos.history import History, read
+from chaos.target import TargetError, retry_call
 from chaos.targets.loads import in_flight
 from chaos.targets.loads.bulk import BULK_LOADS
 from chaos.targets.loads.in_flight import LOADS, Superuser, under_load
-from chaos.targets.target import TargetError, retry_call
 
 CHECKPOINTER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
 RECOVERED_S = 20.0

@@ -11,10 +11,10 @@ from chaos.conftest import Postgres
 from chaos.events import Decision
 from chaos.experiment import PgbenchLoad, load
 from chaos.history import History, read
+from chaos.target import TargetError
 from chaos.targets.clients import Addresses, Clients, Role
 from chaos.targets.loads import pgbench_load
 from chaos.targets.loads.pgbench_load import environment, results
-from chaos.targets.target import TargetError
 
 PGBENCH_OUTPUT = """
 transaction type: <builtin: select only>

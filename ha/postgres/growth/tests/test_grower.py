@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import pytest
 
-from ha.backup.volume_space import described, parsed
+from ha.backup.s3.volume_space import described, parsed
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.growth import grower, report
 from ha.postgres.growth.tests.test_decide import GB, POLICY, item

@@ -1,0 +1,193 @@
+"""The steps of `kube-flask deploy`: synth, check the cluster, push the images, preview, apply and wait."""
+
+import argparse
+import shlex
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from rich.console import Console
+
+from cluster import manifests
+from cluster.deploy import admission, changes, downgrade, images, objects, preflight, readiness
+from cluster.deploy.objects import Object
+from cluster.kubectl import Kubectl, KubectlError
+from cluster.operations import contexts, status
+from cluster.operations.diagnosis import Problem
+from cluster.operations.installation import STATEFUL_SET, Installation
+from cluster.settings import Settings
+from cluster.shell import Shell, StepFailed
+from cluster.steps import Step, run_steps
+from kube_flask.typed import typed
+from synth import passphrase
+from synth.constructs import role_secrets
+from synth.output import write
+from synth.settings import Images
+from synth.settings import Settings as Platform
+from synth.settings.default_file import MY_YAML
+from synth.settings.ports import POOLED_PORT, PORT
+from synth.settings.published_images import is_published, load_with_published_images
+from synth.settings.sources import UsageError
+from synth.toolchain import ToolchainError
+
+__all__ = ["Deployment", "how_to_connect", "run"]
+
+NOTHING_APPLIED = "nothing was applied"
+
+
+def run(args: argparse.Namespace, settings: Settings, console: Console) -> int:
+    """Deploy to the context that the user named, and return the exit code. Raises StepFailed and ValueError."""
+    if not args.settings and not args.preset:
+        # Applying the defaults from the wrong folder would take away an installation's backups and sizes.
+        raise StepFailed(f"there is no {MY_YAML} in this folder", "kube-flask init, or --settings FILE")
+    platform = load_with_published_images(args.preset, args.settings, args.set)
+    if platform.images.registry == Images.registry and not args.no_build:
+        raise StepFailed(
+            "images.registry is not set, so the nodes cannot pull the images",
+            "add `images: {registry: HOST/PATH}` to your settings; if the nodes have the images, add --no-build",
+        )
+    logs = settings.logs / "deploy"
+    known = contexts.discover(Shell(logs / "context.log"), settings, args.kubeconfig)
+    context = contexts.select(known, args.context)
+    program, cluster = contexts.kubectl_program(settings, context), f"{context.name} ({context.server})"
+    installation = Installation(program, platform.namespace, cluster, platform.name)
+    console.print(f"deploy: {installation}", markup=False, soft_wrap=True)
+    with tempfile.TemporaryDirectory(prefix="kube-flask-deploy-") as scratch:
+        out = Path(scratch, args.out.name) if args.dry_run else args.out
+        if not run_steps(Deployment(args, settings, platform, installation, out).steps(), logs, console):
+            return 1
+    last = f"dry run: {NOTHING_APPLIED}" if args.dry_run else how_to_connect(platform, installation)
+    console.print(typed(last), markup=False, soft_wrap=True)
+    return 0
+
+
+@dataclass
+class Deployment:
+    """One run of the steps, with what the earlier ones pass to the later ones."""
+
+    args: argparse.Namespace
+    settings: Settings
+    platform: Platform
+    installation: Installation
+    out: Path
+    wanted: list[Object] = field(default_factory=list)
+    node_architectures: set[str] = field(default_factory=set)
+
+    def steps(self) -> list[Step]:
+        """Return the steps. A dry run ends with the preview."""
+        reading = [
+            Step("synth", "manifests", self._synth),
+            Step("check", "cluster", self._check),
+            Step("images", "images", self._images),
+            Step("changes", "changes", self._preview),
+        ]
+        writing = [Step("apply", "kubectl apply", self._apply), Step("wait", "rollout", self._wait)]
+        return reading if self.args.dry_run else [*reading, *writing]
+
+    def _synth(self, shell: Shell) -> str:
+        try:
+            names = write(self.platform, self.out, shell.announce)
+        except (UsageError, ToolchainError) as error:
+            raise StepFailed(str(error), "correct that, and run the same command again") from error
+        # Only these files are applied, because other tools also write to a folder named dist.
+        self.wanted = [one for name in names for one in manifests.documents_in(self.out / name)]
+        return f"{len(names)} files" + ("" if self.args.dry_run else f" in {self.out}")
+
+    def _check(self, shell: Shell) -> str:
+        with self._kubectl(shell, f"cannot check {self.installation.cluster}") as kubectl:
+            facts = preflight.inspect(kubectl, self.platform, self.wanted)
+        found = preflight.problems(facts, self.platform, self.wanted, _command("kubectl", self.installation))
+        _report_or_stop(shell, found, "the cluster is not ready for these settings")
+        for note in preflight.suggestions(facts, self.platform):
+            shell.announce(status.paragraph(note))
+        self.wanted = preflight.applicable(facts, self.platform, self.wanted)
+        nodes = preflight.eligible_nodes(facts.nodes or (), self.platform.postgres.pods)
+        self.node_architectures = {node["status"]["nodeInfo"]["architecture"] for node in nodes}
+        return f"Kubernetes {facts.version}" + (f", nodes for PostgreSQL: {len(nodes)}" if nodes else "")
+
+    def _images(self, shell: Shell) -> str:
+        if self.args.no_build:
+            return "not checked (--no-build)"
+        used = manifests.image_names(self.wanted)
+        return images.ensure(
+            shell, self.settings, self.platform, used, self.node_architectures, dry_run=self.args.dry_run
+        )
+
+    def _preview(self, shell: Shell) -> str:
+        with self._kubectl(shell, f"the dry run failed, and {NOTHING_APPLIED}") as kubectl:
+            found = changes.preview(kubectl, self.wanted)
+            # This follows the push, because a policy may verify the images.
+            refused = admission.check(kubectl, self.wanted, found.applied)
+            older = downgrade.check(
+                shell,
+                self.installation.kubectl(shell, log_output=False),
+                self.installation.selector(STATEFUL_SET),
+                self.platform.image("postgres"),
+                restarts=bool(found.restarted),
+                may_use_docker=not self.args.no_build and not is_published(self.platform),
+            )
+        lines = [older, *found.lines()] if older.startswith("warning") else [*found.lines(), older]
+        for line in filter(None, lines):
+            shell.announce(line)
+        _report_or_stop(shell, refused, "the cluster would refuse some pods")
+        return str(found)
+
+    def _apply(self, shell: Shell) -> str:
+        with self._kubectl(shell, "some objects were not applied") as kubectl:
+            return f"{len(objects.send(kubectl, self.wanted, 'apply', '--server-side'))} objects"
+
+    def _wait(self, shell: Shell) -> str:
+        return readiness.wait(shell, self.installation, self.platform, self.wanted, self.args.timeout)
+
+    @contextmanager
+    def _kubectl(self, shell: Shell, failure: str) -> Iterator[Kubectl]:
+        """Yield a kubectl for the cluster, and report all that it says about a failure: one line per object."""
+        try:
+            yield Kubectl(self.installation.program, log=shell.note)
+        except KubectlError as error:
+            raise StepFailed(
+                f"{failure}: {error.stderr.strip() or error.reason}",
+                "correct that, and run the same command again",
+                has_explained=True,
+            ) from error
+
+
+def how_to_connect(platform: Platform, installation: Installation) -> str:
+    """Return the address, the Secrets and the commands that a user needs next. It contains no password."""
+    host = role_secrets.first_host(platform)
+    lines = ["", f"Connect to {host}:{PORT}, or to port {POOLED_PORT} for transaction pooling."]
+    secrets = role_secrets.identities(platform)
+    lines += [
+        f"  role {one['user']}, database {one['dbname']}: envFrom: [{{secretRef: {{name: {name}}}}}]"
+        for name, one in secrets.items()
+    ] or ["  Declare a database first, such as `databases: {app: {}}`."]
+    kubectl = installation.kubectl_command
+    if name := next(iter(secrets), ""):
+        uri = f"$({kubectl} get secret {name} -o 'jsonpath={{.data.uri}}' | base64 -d)"
+        lines.append(f'psql:   {kubectl} exec -it {installation.named("postgres-0")} -- psql "{uri}"')
+    which = f" --namespace={installation.namespace} --name={shlex.quote(platform.name)}"
+    lines.append(f"status: {_command('kube-flask status', installation)}{which}")
+    if platform.backup.kind == "none":
+        lines.append("There are no backups: set backup.kind.")
+    else:
+        lines += ["", passphrase.reminder(kubectl, passphrase.secret_name(platform))]
+    return "\n".join(lines)
+
+
+def _command(program: str, installation: Installation) -> str:
+    """Return a command line with the options that select the cluster."""
+    return f"{program} {shlex.join(installation.program[1:])}"
+
+
+def _report_or_stop(shell: Shell, problems: list[Problem], failure: str) -> None:
+    """Print the problems. Raises StepFailed with `failure` unless all of them are notes."""
+    for problem in problems:
+        shell.announce(status.paragraph(problem))
+    if not status.is_sound(problems):
+        raise StepFailed(
+            f"{failure}; {NOTHING_APPLIED}",
+            "correct the problems above, and run the same command again",
+            has_explained=True,
+        )

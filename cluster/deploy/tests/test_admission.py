@@ -1,0 +1,85 @@
+"""What `deploy` concludes from the API server's answers to a dry run of the pods."""
+
+import pytest
+
+from cluster.deploy.admission import check, judge, pod_of
+from cluster.deploy.objects import Key, by_key
+from cluster.deploy.readiness import unfinished
+from cluster.deploy.tests.test_preflight import POSTGRES, WANTED
+from cluster.kubectl import Kubectl, KubectlError
+
+KYVERNO = 'admission webhook "validate.kyverno.svc-fail" denied the request: '
+
+
+@pytest.mark.parametrize(
+    ("answer", "remedy", "is_note"),
+    [
+        (f"{KYVERNO}The label `team` is required.", "pods.labels", False),
+        (f"{KYVERNO}Unknown image registry.", "images.registry", False),
+        (f"{KYVERNO}CPU and memory resource requests and limits are required.", "cpu_limit", False),
+        ("container <postgres> has no cpu limit", "cpu_limit", False),
+        ("failed quota: q: must specify limits.cpu for: postgres", "cpu_limit", False),
+        ("maximum memory usage per Container is 1Gi, but limit is 2Gi", "LimitRange", False),
+        ("no PriorityClass with name db was found", "pods.priority_class", False),
+        ("unable to validate against any security context constraint: [provider", "OpenShift", False),
+        (f"{KYVERNO}Liveness probes are required.", "patches", False),
+        ("exceeded quota: q, requested: limits.cpu=2, used: limits.cpu=9", "raise the ResourceQuota", True),
+        (f"{KYVERNO}The default ServiceAccount is not allowed.", "patches", True),
+        ('namespaces "shop" not found', "", True),
+        ('User "a" cannot create resource "pods" in API group ""', "", True),
+    ],
+)
+def test_a_refusal_gets_its_remedy_and_stops_only_a_change_of_that_workload(answer, remedy, is_note):
+    answers = {POSTGRES: answer, Key("Deployment", "pgpool"): ""}
+    [problem] = judge(answers, {POSTGRES})
+    assert (remedy in problem.remedy, problem.is_note, "pgpool" in problem.what) == (True, is_note, False)
+    assert all(one.is_note for one in judge(answers, ()))
+
+
+def test_a_full_quota_says_nothing_about_pods_that_stay():
+    assert judge({POSTGRES: "exceeded quota: q"}, ()) == []
+
+
+def test_the_pod_has_its_claim_and_only_an_account_that_exists():
+    instances = by_key(WANTED)[POSTGRES]
+    assert "serviceAccountName" not in pod_of(instances, ())["spec"]
+    pod = pod_of(instances, {"postgres"})["spec"]
+    assert pod["serviceAccountName"] == "postgres"
+    assert {one["name"] for one in pod["containers"][0]["volumeMounts"]} == {
+        one["name"] for one in pod["volumes"]
+    }
+
+
+def answering(stderr):
+    return Kubectl(("sh", "-c", 'printf %s "$0" >&2; exit 1', stderr))
+
+
+def test_workloads_with_the_same_refusal_share_a_line_without_kubectls_preamble():
+    stderr = 'Warning: a\nError from server (Forbidden): error when creating "STDIN": pods "a-x" is forbidden: no\n way'
+    workloads = [one for one in WANTED if one["kind"] == "Deployment"]
+    [problem] = check(answering(stderr), workloads, by_key(workloads))
+    assert problem.what == "the cluster refuses new pods of Deployment/pgpool, Deployment/todo: no way"
+
+
+def test_an_unreachable_api_server_is_no_refusal():
+    with pytest.raises(KubectlError):
+        check(answering("The connection to the server was refused"), [by_key(WANTED)[POSTGRES]], ())
+
+
+@pytest.mark.parametrize(
+    ("own", "waits_for"), [(0, ""), (1, "migrate-1 (running)"), (None, "migrate-1 (running)")]
+)
+def test_a_job_is_done_when_its_own_container_has_succeeded(own, waits_for):
+    codes = {"shipper": None if own == 0 else 0, "migrate": own}
+    states = {
+        name: {"running": {}} if code is None else {"terminated": {"exitCode": code}}
+        for name, code in codes.items()
+    }
+    pod = {
+        "metadata": {
+            "labels": {"batch.kubernetes.io/job-name": "migrate-1", "app.kubernetes.io/name": "migrate"}
+        },
+        "spec": {"containers": [{"name": name} for name in codes]},
+        "status": {"containerStatuses": [{"name": name, "state": state} for name, state in states.items()]},
+    }
+    assert unfinished([{"kind": "Job", "metadata": {"name": "migrate-1"}, "status": {}}], [pod]) == waits_for

@@ -1,0 +1,1 @@
+"""The built-in S3 server, which keeps the backup repository on a volume."""

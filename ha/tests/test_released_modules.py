@@ -1,0 +1,39 @@
+"""The manifests and the `kube-flask` command of one release can run their modules in the pods of another."""
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from e2e.support.release import COMMIT, FIFTH, FIRST, FOURTH, SECOND, THIRD
+
+ROOT = Path(__file__).parents[2]
+RUN_IN_PODS = {"ha.commands.partial_restore", "ha.commands.rotation", "ha.issuer", "ha.pgpool.move_forwarder"}
+"""The modules that are started from outside the image, with `python -m`. None of them can ever be renamed."""
+
+
+def named_outside_the_image(*commit):
+    """Return the modules of ha/ that synth/ and cluster/ name or import, at a commit or in this checkout."""
+    pattern = r'"ha\.[a-z_.]+"|(-m|from|import) ha\.[a-z_.]+'
+    command = ["git", "-C", ROOT, "grep", "-ohwE", pattern, *commit, "--", "synth", "cluster", ":!*/tests/*"]
+    found = subprocess.run(command, capture_output=True, text=True, check=False)
+    if found.returncode > 1:
+        pytest.skip(found.stderr)
+    return set(re.findall(r"ha\.[a-z_.]+", found.stdout)) - {"ha.json"}
+
+
+@pytest.mark.parametrize(
+    "commit", [COMMIT, FIFTH, FOURTH, THIRD, SECOND, FIRST], ids=lambda commit: commit[:7]
+)
+def test_a_release_runs_only_the_listed_modules(commit):
+    assert named_outside_the_image(commit) <= RUN_IN_PODS
+
+
+def test_this_checkout_runs_them_by_the_names_that_older_images_have():
+    assert named_outside_the_image() == RUN_IN_PODS
+
+
+@pytest.mark.parametrize("module", sorted(RUN_IN_PODS))
+def test_the_module_is_still_a_program(module):
+    assert 'if __name__ == "__main__":' in (ROOT / f"{module.replace('.', '/')}.py").read_text()
