@@ -92,10 +92,11 @@ prove: $(PROGRAM) .make/node ## run the long tests and measurements that results
 	@exec $(PY) -m prove $(ARGS)
 single: $(PROGRAM) .make/node ## run the end-to-end tests on a temporary single-node kind cluster
 	@$(PY) -m pytest e2e --preset single-node -m "full or not full"
-test: lint unit ## run what CI runs: lint, unit, a check that dist/ is current, the package test, e2e, the tests against privilege escalation and one mutant
+test: lint unit ## run what CI runs: lint, unit, checks that dist/ is current and that every test has a tier, the package test, e2e, the tests against privilege escalation and one mutant
 	@rm -rf build/dist && mkdir -p build && cp -r dist build/dist
 	@$(MAKE) --no-print-directory synth
 	@diff -r build/dist dist || { echo "dist/ was out of date and has been regenerated; commit it"; exit 1; }
+	@$(PYTEST) -q prove/tests/test_tiers.py -m full
 	@$(PYTEST) kube_flask synth -m install --dist loadfile --numprocesses 2
 	@$(MAKE) --no-print-directory e2e
 	@$(TESTS) -m "full and privileges"

@@ -41,7 +41,8 @@ def plan_of(recorded, again=False):
 def commands(recorded, *names, again=False):
     items = [one.matching(names) for one in plan_of(recorded, again).items()]
     found = [one.command(one.steps) for one in items if one.steps]
-    assert all(_parser("chaos").parse_args(words[1:]) for words in found if words[0] == "chaos")
+    parser = _parser("chaos")
+    assert all(parser.parse_args(words[1:]) for words in found if words[0] == "chaos")
     return " ".join(word for words in found for word in words)
 
 

@@ -20,6 +20,10 @@ ROOT = Path(__file__).parents[2]
 CONFIG = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
 FEATURES = [line.partition(":")[0] for line in CONFIG["markers"] if ": feature: " in line]
 NOT_OURS = ("build", "node_modules")
+THESE = "prove/tests/test_tiers.py::"
+
+# Collecting every test of the repository takes 20 s, which `make unit` cannot spare. `make test` runs this module.
+pytestmark = pytest.mark.full
 
 
 @dataclass(frozen=True)
@@ -115,9 +119,11 @@ def test_every_long_test_runs_with_a_feature(cases):
     )
 
 
-def test_the_only_long_tests_of_make_test_are_those_against_privilege_escalation(cases):
+def test_the_only_long_tests_of_make_test_are_these_and_those_against_privilege_escalation(cases):
     long = {case for case in run_by(cases, "test") if case.marks & {"full", "deep"}}
-    assert names(long) == names(case for case in cases if {"full", "privileges"} <= case.marks) != []
+    privileges = {case for case in cases if {"full", "privileges"} <= case.marks}
+    assert privileges
+    assert names(long) == names(privileges | {case for case in cases if case.name.startswith(THESE)})
 
 
 def test_make_test_runs_a_few_experiments_and_kube_flask_deploy(cases):
