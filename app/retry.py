@@ -121,7 +121,7 @@ def _retry(turn: _Turn, work: Callable[[Session], Result], *, writes: bool) -> R
     for tries in itertools.count():
         tried = time.monotonic()
         try:
-            result = _try(work, ATTEMPT_S + tried - turn.queued_at, writes=writes)
+            result = _try(work, _attempt_s(tried - turn.queued_at, g.until - tried), writes=writes)
         except SQLAlchemyError as error:
             pause = pause_s(tries)
             if not is_transient(error) or time.monotonic() + pause > g.until:
@@ -138,6 +138,11 @@ def _retry(turn: _Turn, work: Callable[[Session], Result], *, writes: bool) -> R
             return result
         time.sleep(pause)
     raise AssertionError
+
+
+def _attempt_s(taken_s: float, left_s: float) -> float:
+    """Return the timeout of an attempt. It leaves time for a last one, in case this one meets a frozen pooler."""
+    return max(ATTEMPT_S, min(ATTEMPT_S + taken_s, left_s - ATTEMPT_S))
 
 
 def _try(work: Callable[[Session], Result], timeout_s: float, *, writes: bool) -> Result:

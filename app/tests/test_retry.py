@@ -101,6 +101,11 @@ def test_a_write_that_outlasts_the_first_attempt_succeeds_once(client, monkeypat
     assert stored(client.application) == 1
 
 
+@pytest.mark.parametrize(("taken_s", "timeout_s"), [(0, 3), (3, 6), (9, 8), (13, 4), (17, 3)])
+def test_an_attempt_leaves_time_for_a_last_one(taken_s, timeout_s):
+    assert retry._attempt_s(taken_s, 20 - taken_s) == timeout_s
+
+
 def test_a_commit_whose_response_was_lost_is_not_repeated(
     client: FlaskClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
