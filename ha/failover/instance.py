@@ -135,6 +135,7 @@ class Instance:
             self.actions.status,
             self.installation,
             lambda: self.declared.now.backup,
+            lambda: self.declared.now.parameters,
         )
         self.in_place_restore = InPlaceRestore(
             self.voter, self.volume, self.actions.stop, self.peers.forget, self.actions.beat

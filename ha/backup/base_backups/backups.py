@@ -67,12 +67,13 @@ class Backups:
         status: Callable[[], NodeStatus],
         installation: InstallationState,
         declared: Callable[[], Mapping[str, Any]] = dict,
+        parameters: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
         self._settings = settings
         self._declared, self._schedule = declared, settings.backup
         self._voter = voter
         self._server = server
-        self.archiving = Archiving(settings, voter, server, answers, status, installation)
+        self.archiving = Archiving(settings, voter, server, answers, status, installation, parameters)
         self._installation = installation
         self._listing: Completeness | None = None
         """What the repository had at the last read. A backup counts only once a read has shown all of its WAL."""

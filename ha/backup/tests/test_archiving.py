@@ -295,7 +295,7 @@ def test_every_instance_keeps_exactly_the_unarchived_wal(primary: Primary) -> No
     assert primary.kept == "wal_keep_size = '768MB'"
     primary.answers = {"postgres-2": replace(leader, archived=Segment(34, 2).name)}
     primary.archiving.run_once()
-    assert primary.kept == "wal_keep_size = '256MB'"
+    assert primary.kept == ""
 
 
 def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary) -> None:
@@ -305,7 +305,7 @@ def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary)
     assert primary.kept == "wal_keep_size = '768MB'"
     assert not primary.archiving.broken
     primary.status = replace(primary.status, free_bytes=9)
-    assert primary.kept == "wal_keep_size = '256MB'"
+    assert primary.kept == ""
     assert primary.archiving.broken
     assert primary.archiving.backlog == 0
 
@@ -326,7 +326,8 @@ def test_when_unarchived_wal_is_dropped(primary, free_gb, size_gb, present, kept
     space = {"free_bytes": int(free_gb * 2**30), "size_bytes": size_gb << 30}
     primary.status = replace(primary.status, lsn=present * SEGMENT_BYTES, **space)
     primary.archiving.prepare()
-    assert (primary.kept, primary.archiving.broken) == (f"wal_keep_size = '{kept_mb}MB'", broken)
+    line = f"wal_keep_size = '{kept_mb}MB'" if kept_mb > 256 else ""
+    assert (primary.kept, primary.archiving.broken) == (line, broken)
 
 
 def test_a_new_primary_does_not_report_the_archive_of_its_earlier_data(primary):
@@ -384,7 +385,7 @@ def test_the_wal_of_a_backlog_is_no_longer_kept_once_the_data_is_given_up(primar
     assert primary.kept == backlog == "wal_keep_size = '1792MB'"
     shutil.rmtree(primary.wal)
     primary.archiving.tick()
-    assert primary.kept == "wal_keep_size = '256MB'"
+    assert primary.kept == ""
 
 
 def test_a_former_primary_forgets_its_stanza(primary: Primary) -> None:
@@ -528,7 +529,7 @@ def test_a_restarted_agent_keeps_all_wal_until_it_knows_where_the_archive_ends(p
     leader = NodeStatus("postgres-2", "primary", leads=Epoch(2), archived=Segment(59, 2).name)
     primary.answers = {"postgres-2": leader}
     primary.archiving.run_once()
-    assert primary.kept == "wal_keep_size = '256MB'"
+    assert primary.kept == ""
 
 
 def test_the_last_position_outlasts_the_primary_until_it_follows_another(primary: Primary) -> None:

@@ -12,7 +12,7 @@ import logging
 import re
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
 
@@ -26,6 +26,7 @@ from ha.backup.wal_archiving.archive_position import (
     ArchiveTerm,
     end_of,
     histories,
+    keep_line,
     kept,
     must_drop,
     segment_at,
@@ -102,10 +103,6 @@ class Poll:
     flushed: dict[str, int]
 
 
-def _keep(count: int) -> str:
-    return f"wal_keep_size = '{count * SEGMENT_BYTES >> 20}MB'\n"
-
-
 class Archiving:
     """Pushes WAL into the archive. It keeps no state on disk, because the archive itself shows where to continue."""
 
@@ -117,8 +114,9 @@ class Archiving:
         answers: Callable[[], Answers],
         status: Callable[[], NodeStatus],
         installation: InstallationState,
+        parameters: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
-        self._settings = settings
+        self._settings, self._parameters = settings, parameters
         self._voter = voter
         self._server = server
         self._answers = answers
@@ -173,7 +171,7 @@ class Archiving:
         # On a nearly full volume, PostgreSQL may need the space of its old WAL in order to start.
         if numbers and must_drop(disk_space_of(self._settings.volume), self._kept):
             self._oldest, self._kept = 0, KEPT
-        put(self._settings.run / FILE, _keep(self._kept))
+        put(self._settings.run / FILE, keep_line(self._kept, self._parameters()))
 
     def begin_again(self, conflict: str = "") -> None:
         """Choose the lineage again, as a new primary does. With a conflict, a new lineage begins."""
@@ -447,7 +445,7 @@ class Archiving:
         with self._keeping, suppress(OSError):
             if wanted == self._kept:
                 return
-            put(self._settings.run / FILE, _keep(wanted))
+            put(self._settings.run / FILE, keep_line(wanted, self._parameters()))
             self._server.reload()
             self._kept = wanted
 
