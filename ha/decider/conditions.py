@@ -403,7 +403,8 @@ def lacks_standbys(now: Snapshot) -> bool:
 def is_cut_off(now: Snapshot) -> bool:
     """Return whether this primary is isolated. That is expected after `ha unlock`, until it has had standbys."""
     may_be_alone = now.record is not None and now.record.is_forced and now.acknowledged != now.me.leads
-    heard = witnesses(now.record, now.voters) if now.record else 0
+    reached = {name: one for name, one in now.voters.items() if name not in now.unreached}
+    heard = witnesses(now.record, reached) if now.record else 0
     return now.is_primary and is_isolated(now.quorum, now.me.confirming, heard) and not may_be_alone
 
 

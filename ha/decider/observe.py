@@ -121,6 +121,7 @@ class Observer:
             voters=instance.of_voters(known),
             known=known,
             everyone=instance.peers.all_statuses(),
+            unreached=instance.peers.names_at(instance.feed.unreached() if me.leads is not None else ()),
             observation=instance.watcher.observation,
             evidence=evidence,
             logins=actions.login_check.logins,

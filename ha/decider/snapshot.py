@@ -131,6 +131,8 @@ class Snapshot:
     receives_in_agent: bool
     site: View | None = None
     """None without the setting `site`."""
+    unreached: frozenset[str] = frozenset()
+    """The instances that this primary's packets do not reach, although their statuses may still arrive."""
     durations: Mapping[Condition, tuple[object, float]] = field(default_factory=dict)
 
     @property

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
@@ -86,6 +86,8 @@ class Peers:
         self._requesters = {peer.name: Requester() for peer in settings.peers}
         self._sessions = {peer.name: Poller(settings, peer.host, TIMEOUT_S) for peer in settings.peers}
         self._latest: dict[str, tuple[NodeStatus, float]] = {}
+        self._addresses: dict[str, str] = {}
+        """The IP address at which each peer last had a link."""
         self._since = 0.0
         self._posts = ThreadPoolExecutor(max_workers=4 * len(settings.members), thread_name_prefix="post")
 
@@ -123,6 +125,10 @@ class Peers:
         since = max(self._since, now - FRESH_S)
         fresh = {name: answer for name, (answer, at) in latest.items() if at >= since}
         return {peer.name: fresh.get(peer.name) for peer in self._settings.peers if self.is_expected(peer)}
+
+    def names_at(self, addresses: Collection[str]) -> frozenset[str]:
+        """Return the names of the peers whose links lead to these IP addresses."""
+        return frozenset(name for name, address in dict(self._addresses).items() if address in addresses)
 
     def forget(self) -> None:
         """Invalidate all cached statuses. After a restore they describe data that no instance has any more."""
@@ -172,6 +178,7 @@ class Peers:
         """Handle a link's messages until it is silent or not needed. Raises OSError and ValueError."""
         requester, heard_at = self._requesters[peer.name], time.monotonic()
         requester.finish(None, link)
+        self._addresses[peer.name] = link.address
         while self.is_expected(peer):
             due_at = max(time.monotonic(), heard_at + CALM_PERIOD_S)
             messages = link.receive(due_at + TIMEOUT_S - time.monotonic())

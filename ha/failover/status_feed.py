@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from ha.base.timeouts import FRESH_S
 from ha.net.link import Link
 from ha.postgres.monitoring.status import NodeStatus
 
@@ -41,6 +42,15 @@ class StatusFeed:
             yield
         finally:
             self._links.remove(link)
+
+    def unreached(self) -> set[str]:
+        """Return the addresses to which this instance's statuses have been lost on the network for FRESH_S.
+
+        If only outgoing packets are dropped, one more heartbeat from there still arrives, and would delay the fencing.
+        """
+        links = tuple(self._links)
+        reached = {link.address for link in links if link.unacknowledged_s() < FRESH_S}
+        return {link.address for link in links} - reached
 
     def publish(self, *, always: bool = False) -> None:
         """Send the status if it has changed, or `always`. This does not wait for the network."""

@@ -9,6 +9,7 @@ import json
 import select
 import socket
 import ssl
+import struct
 import threading
 import time
 from contextlib import suppress
@@ -22,6 +23,8 @@ CHUNK_BYTES = 1 << 16
 """More than a TLS record has, so that no decrypted byte stays in OpenSSL, where poll(2) would not see it."""
 UNREACHABLE_S = 10
 """The kernel closes a link whose other end has acknowledged nothing for this long, as on a node that has failed."""
+TCP_INFO = struct.Struct("2xB53xI")
+"""The fields tcpi_retransmits and tcpi_last_ack_recv (in ms) of Linux's struct tcp_info."""
 
 
 def close_when_unreachable(connection: socket.socket, after_s: int) -> None:
@@ -40,6 +43,10 @@ class Link:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         close_when_unreachable(connection, unreachable_s)
         self._connection, self._unparsed = connection, b""
+        self.address = ""
+        """The IP address of the other end, unless that has already reset the connection."""
+        with suppress(OSError):
+            self.address = connection.getpeername()[0].removeprefix("::ffff:")
         # OpenSSL allows one thread at a time on a connection. No thread waits for the network while it holds the lock.
         self._lock = threading.Lock()
         self._readable = select.poll()
@@ -55,6 +62,15 @@ class Link:
                 with suppress(OSError):
                     # SSLSocket.shutdown would turn TLS off for what is left to read.
                     socket.socket.shutdown(self._connection, socket.SHUT_RDWR)
+
+    def unacknowledged_s(self) -> float:
+        """Return how long ago the other kernel last acknowledged anything, or 0 unless data is being retransmitted."""
+        try:
+            info = self._connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)
+        except OSError:
+            return 0.0
+        retransmits, since_ack_ms = TCP_INFO.unpack(info)
+        return float(since_ack_ms) / 1000 if retransmits else 0.0
 
     def receive(self, within_s: float) -> list[Any]:
         """Return all messages that have arrived, or none after `within_s`. Raises OSError if the link is broken."""

@@ -96,6 +96,24 @@ def test_a_forced_primary_is_not_fenced_until_the_other_instances_are_back(world
     assert len(ticks(world, 20)) == 1
 
 
+@pytest.mark.parametrize(
+    ("unreached", "confirming", "is_fenced"),
+    [
+        ((), 0, False),
+        (("postgres-0",), 0, False),
+        (("postgres-0", "postgres-2"), 1, False),
+        (("postgres-0", "postgres-2"), 0, True),
+    ],
+)
+def test_statuses_from_instances_that_it_cannot_reach_keep_no_primary_up(
+    world, unreached, confirming, is_fenced
+):
+    world.others.say = {name: replace(FOLLOWER, name=name) for name in ("postgres-0", "postgres-2")}
+    world.others.names_at = lambda _: frozenset(unreached)
+    world.actions.confirmed.standbys = confirming
+    assert bool(ticks(world, 20)) is is_fenced
+
+
 def test_a_paused_postmaster_is_stopped(world: World) -> None:
     world.others.say["postgres-0"] = FOLLOWER
     world.postgres.paused = True

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import ctypes
 import queue
 import socket
+import struct
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -18,6 +21,7 @@ from ha.base.periodic import PeriodicTask, TaskThread
 from ha.base.poll_interval import Pace
 from ha.base.settings import Secrets
 from ha.failover import peers as peers_module
+from ha.failover import status_feed
 from ha.failover.peers import Peers
 from ha.failover.status_feed import StatusFeed
 from ha.net.http import Answer, Poller, Route, serve
@@ -28,6 +32,7 @@ from ha.tests.stand_ins import BOUND, FIVE
 STANDBY = NodeStatus("postgres-0", "standby", streaming=True, memory=BOUND, following=FIVE)
 PRIMARY = NodeStatus("postgres-0", "primary", memory=BOUND, leads=FIVE, confirming=1)
 LONG_S = 60.0
+SO_ATTACH_FILTER, SO_DETACH_FILTER, BPF_RET = 26, 27, 6
 
 
 @pytest.mark.parametrize(
@@ -118,6 +123,26 @@ def linked(settings, threads):
         both.votes.put(None)
         both.break_links()
         both.server.shutdown()
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_INFO"), reason="the agents run on Linux")
+def test_a_peer_is_unreached_only_while_the_statuses_to_it_are_lost(linked, monkeypatch):
+    monkeypatch.setattr(status_feed, "FRESH_S", 0.3)
+    time.sleep(0.3)
+    assert linked.feed.unreached() == set(), "an idle link is not a broken one"
+    receiver = linked.peers._requesters[linked.peer.name]._link._connection
+    drop_all = ctypes.create_string_buffer(struct.pack("HBBI", BPF_RET, 0, 0, 0))
+    receiver.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(drop_all)))
+    linked.feed.publish(always=True)
+    deadline = time.monotonic() + LONG_S / 2
+    while not (unreached := linked.feed.unreached()) and time.monotonic() < deadline:
+        time.sleep(0.02)
+    receiver.setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
+    assert linked.peers.names_at(unreached) == {linked.peer.name}
+    linked.next_status()
+    while linked.feed.unreached() and time.monotonic() < deadline:
+        time.sleep(0.02)
+    assert linked.feed.unreached() == set()
 
 
 def test_only_a_change_is_sent_between_heartbeats_and_wakes_the_peer(linked):

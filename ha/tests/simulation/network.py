@@ -166,6 +166,16 @@ class Link:
         self._unsent: deque[Any] = deque()
         self._arrived: list[Any] = []
         self._waiters: list[Task] = []
+        self._acknowledged_at, self._is_repeating = Scheduler.active.now, False
+
+    @property
+    def address(self) -> str:
+        """The other end's address."""
+        return self.other.node.name
+
+    def unacknowledged_s(self) -> float:
+        """Return how long ago data was last acknowledged, or 0 unless data is being repeated."""
+        return Scheduler.active.now - self._acknowledged_at if self._is_repeating else 0.0
 
     def send(self, message: Any) -> None:
         """Queue the message."""
@@ -179,6 +189,9 @@ class Link:
         has_window = self._network.carries(other.node, self.node) or (
             again_s < 0.4 and scheduler.random.random() < 0.7
         )
+        self._is_repeating = not self._network.connects(self.node, other.node)
+        if not self._is_repeating:
+            self._acknowledged_at = Scheduler.active.now
         if self._network.carries(self.node, other.node) and has_window:
             other._arrived += self._unsent
             self._unsent.clear()
