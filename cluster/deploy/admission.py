@@ -3,38 +3,20 @@
 An apply does not show that: most policies judge pods, which the controllers create later.
 """
 
-import json
 import re
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 from cluster.deploy import objects
 from cluster.deploy.objects import Key, Object
-from cluster.kubectl import Kubectl, KubectlError
+from cluster.kubectl import Kubectl
 from cluster.operations import refusals
 from cluster.operations.diagnosis import Problem
+from cluster.operations.pod_dry_run import CONTROLLERS, UNCHECKED, pod_of, refusal
 
-__all__ = ["check", "judge", "pod_of"]
+__all__ = ["check", "judge"]
 
-CONTROLLERS = {
-    "StatefulSet": ("apps/v1", "StatefulSet"),
-    "Deployment": ("apps/v1", "ReplicaSet"),
-    "Job": ("batch/v1", "Job"),
-    "CronJob": ("batch/v1", "Job"),
-}
-"""The owner of each workload's pods. A common policy refuses a pod that has none."""
-NO_UID = "00000000-0000-0000-0000-000000000000"
 THREADS = 4
-ANSWER = re.compile(r"^(?:Error from server|The [Pp]ods? )", re.MULTILINE)
-PREAMBLE = re.compile(
-    r'^(Error from server[^:]*: )?(error when creating "STDIN": )?((The )?[Pp]ods? "[^"]*" is \w+: (: )?)?'
-)
-UNCHECKED = {
-    r'namespaces "[^"]*" not found|serviceaccount "default" not found': "the namespace does not exist yet",
-    r'cannot create resource "pods"': "you may not create pods",
-}
-"""The answers that say nothing about the pod, with the reason to print."""
 
 
 def check(kubectl: Kubectl, wanted: Sequence[Object], applied: Collection[Key]) -> list[Problem]:
@@ -46,28 +28,8 @@ def check(kubectl: Kubectl, wanted: Sequence[Object], applied: Collection[Key]) 
         if one["spec"].get("replicas") != 0 and (one["kind"] != "Job" or objects.key(one) in applied)
     ]
     with ThreadPoolExecutor(THREADS) as threads:
-        answers = threads.map(lambda one: _refusal(kubectl, pod_of(one, accounts)), workloads)
+        answers = threads.map(lambda one: refusal(kubectl, pod_of(one, accounts)), workloads)
         return judge(dict(zip(map(objects.key, workloads), answers, strict=True)), applied)
-
-
-def pod_of(workload: Object, accounts: Collection[str]) -> dict[str, Any]:
-    """Return a pod like those of the workload. `accounts` are the ServiceAccounts that exist."""
-    name, spec = workload["metadata"]["name"], workload["spec"]
-    template = spec.get("jobTemplate", {}).get("spec", spec)["template"]
-    pod = dict(template["spec"])
-    if pod.get("serviceAccountName") not in accounts:
-        # The API server refuses a pod whose account is missing before any policy sees it.
-        pod.pop("serviceAccountName", None)
-    claims = [one["metadata"]["name"] for one in spec.get("volumeClaimTemplates", ())]
-    pod["volumes"] = [
-        *pod.get("volumes", ()),
-        *({"name": one, "persistentVolumeClaim": {"claimName": f"{one}-{name}-0"}} for one in claims),
-    ]
-    version, kind = CONTROLLERS[workload["kind"]]
-    owner = {"apiVersion": version, "kind": kind, "name": name, "uid": NO_UID, "controller": True}
-    identity = {"generateName": f"{name}-", "namespace": objects.key(workload).namespace}
-    metadata = {**template["metadata"], **identity, "ownerReferences": [owner]}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod}
 
 
 def judge(answers: Mapping[Key, str], applied: Collection[Key]) -> list[Problem]:
@@ -92,15 +54,3 @@ def judge(answers: Mapping[Key, str], applied: Collection[Key]) -> list[Problem]
 
 def _of_kind(wanted: Sequence[Object], *kinds: str) -> list[Object]:
     return [one for one in wanted if one["kind"] in kinds]
-
-
-def _refusal(kubectl: Kubectl, pod: Object) -> str:
-    """Return the API server's reason in one line, or "" if it admits the pod."""
-    try:
-        kubectl.run("create", "--dry-run=server", "--validate=false", "--filename=-", stdin=json.dumps(pod))
-    except KubectlError as error:
-        # Warnings come before the answer.
-        if not (answer := ANSWER.search(error.stderr)):
-            raise
-        return PREAMBLE.sub("", " ".join(error.stderr[answer.start() :].split()))
-    return ""

@@ -7,7 +7,7 @@ from typing import Any
 from rich.console import Console
 
 from cluster.kubectl import Kubectl, KubectlError
-from cluster.operations import inventory, remote_clients, unused_objects
+from cluster.operations import absent_pods, inventory, remote_clients, unused_objects
 from cluster.operations.diagnosis import KINDS, Problem, diagnose
 from cluster.operations.held_rollout import held_rollouts
 from cluster.operations.installation import STATEFUL_SET, Installation
@@ -55,10 +55,11 @@ def problems(installation: Installation, shell: Shell) -> list[Problem]:
         absent = inventory.check(installation, kubectl)
         unused = unused_objects.check(installation, kubectl)
         instances = kubectl.get("statefulsets,pods", installation.selector(STATEFUL_SET))["items"]
+        no_pod = absent_pods.check(kubectl, instances, installation.kubectl_command)
     held = held_rollouts(instances, installation.kubectl_command)
     remote = remote_clients.check(installation, kubectl)
     # The command that corrects a failed start comes last, where the user looks for it.
-    return [*unused, *held, *absent, *remote, *start_problems(installation, shell)]
+    return [*unused, *held, *absent, *remote, *start_problems(installation, shell), *no_pod]
 
 
 def start_problems(installation: Installation, shell: Shell) -> list[Problem]:

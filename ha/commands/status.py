@@ -28,7 +28,7 @@ from ha.commands.image_age import image_lines, old_package_warnings
 from ha.commands.missing_objects import MissingObjects
 from ha.commands.unlock_advice import unlock_advice
 from ha.corruption.report import corruption_problems, corruption_warnings
-from ha.net.http import HttpStatusError, RequestError, RequestTimeout, call
+from ha.net.http import ConnectionFailed, HttpStatusError, RequestError, RequestTimeout, call
 from ha.net.services import CLIENT_SERVICE, missing_services, ready_poolers, running_pool_addresses
 from ha.postgres.growth import report as growth
 from ha.postgres.limits.disk_space import MB, DiskSpace
@@ -378,7 +378,9 @@ def _reason(error: Exception) -> str:
         return f"its certificate was rejected: {error.__cause__.verify_message}"
     if "resol" in str(error) or "Name or service" in str(error):
         return "its name does not resolve"
-    return "connection refused" if "refused" in str(error) else type(error).__name__
+    if "refused" in str(error):
+        return "connection refused"
+    return "the connection failed" if isinstance(error, ConnectionFailed) else type(error).__name__
 
 
 def render(report: Report, cluster: str, console: Console) -> None:

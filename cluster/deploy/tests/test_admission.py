@@ -2,11 +2,12 @@
 
 import pytest
 
-from cluster.deploy.admission import check, judge, pod_of
+from cluster.deploy.admission import check, judge
 from cluster.deploy.objects import Key, by_key
 from cluster.deploy.readiness import unfinished
 from cluster.deploy.tests.test_preflight import POSTGRES, WANTED
 from cluster.kubectl import Kubectl, KubectlError
+from cluster.operations.pod_dry_run import pod_of
 
 KYVERNO = 'admission webhook "validate.kyverno.svc-fail" denied the request: '
 

@@ -1,0 +1,49 @@
+"""Explain why an instance has no pod at all.
+
+The StatefulSet's events do not always say why, because Kubernetes drops them for minutes after the many of a rollout.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from cluster.kubectl import Kubectl
+from cluster.operations import refusals
+from cluster.operations.diagnosis import Problem
+from cluster.operations.pod_dry_run import UNCHECKED, pod_of, refusal
+
+__all__ = ["absent", "check", "explain"]
+
+Object = Mapping[str, Any]
+
+
+def check(kubectl: Kubectl, objects: Sequence[Object], command: str) -> list[Problem]:
+    """Return a problem for each StatefulSet that lacks pods. Raises KubectlError.
+
+    `objects` are the StatefulSets and their pods. `command` is the kubectl that selects the cluster and the namespace.
+    """
+    found = []
+    for one in objects:
+        if one["kind"] == "StatefulSet" and (pods := absent(one, objects)):
+            account = one["spec"]["template"]["spec"].get("serviceAccountName", "")
+            answer = refusal(kubectl, pod_of(one, [account]))
+            found.append(explain(one["metadata"]["name"], pods, answer, command))
+    return found
+
+
+def absent(stateful_set: Object, objects: Sequence[Object]) -> list[str]:
+    """Return the names of the pods that the StatefulSet should have, and does not."""
+    present = {one["metadata"]["name"] for one in objects if one["kind"] == "Pod"}
+    wanted = (f"{stateful_set['metadata']['name']}-{n}" for n in range(stateful_set["spec"]["replicas"]))
+    return [name for name in wanted if name not in present]
+
+
+def explain(stateful_set: str, pods: Sequence[str], answer: str, command: str) -> Problem:
+    """Return the problem, given the API server's refusal of a dry run, which is empty if it admits the pod."""
+    what = f"{', '.join(pods)}: no such pod"
+    # After repeated failures the controller pauses for up to 17 minutes. Any change of the StatefulSet ends the pause.
+    retry = f"{command} annotate --overwrite statefulset/{stateful_set} kube-flask/retry=$(date +%s)"
+    if answer and not any(re.search(words, answer) for words in UNCHECKED):
+        remedy = f"{refusals.remedy(answer)}; then make Kubernetes try again at once"
+        return Problem(f"{what}, and the cluster refuses a new one: {answer}", remedy, retry)
+    return Problem(what, "if that lasts, make Kubernetes try again at once", retry)
