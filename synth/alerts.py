@@ -10,10 +10,17 @@ from typing import Any, Literal
 from synth.settings import Settings
 from synth.settings.monitoring import NAME_LABEL
 
-__all__ = ["rules"]
+__all__ = ["RUNBOOKS", "rules"]
 
 METRIC = re.compile(r"\b(kube_flask_\w+)(?:\{([^}]*)\})?")
-COMMAND = re.compile(r"`kube-flask (?:status|sessions|restore --test)(?=`)")
+RUNBOOKS = "docs/how-to/troubleshooting.md"
+STATUS, SESSIONS = "kube-flask status {options}", "kube-flask sessions {options}"
+HA = "kubectl -n {namespace} exec sts/{postgres} -c postgres -- ha"
+"""For a StatefulSet, kubectl prefers a pod that is ready."""
+CERTIFICATE = (
+    "kubectl -n {namespace} get secret {tls_secret} -o jsonpath='{{.data.tls\\.crt}}' | base64 -d"
+    " | openssl x509 -noout -enddate"
+)
 HOUR_S, DAY_S = 3600, 86400
 NEED_A_PRIMARY = ("NoPrimary", "NoPooler", "ClientsLockedOut", "WritesBlocked", "InstanceDown", "NoBackup")
 """The alerts that a healthy standby site would raise."""
@@ -28,6 +35,8 @@ class Alert:
     pending: str
     severity: Literal["warning", "critical"]
     summary: str
+    command: str = STATUS
+    """The first command of the runbook, with the placeholders of `_complete`."""
 
 
 def rules(settings: Settings) -> dict[str, Any]:
@@ -56,18 +65,37 @@ def _rule(alert: Alert, settings: Settings) -> dict[str, Any]:
     expr = METRIC.sub(lambda metric: f"{metric[1]}{{{', '.join(filter(None, (ours, metric[2])))}}}", expr)
     # Aggregations and absent() drop these labels, and Alertmanager needs them to tell deployments apart.
     labels = {"severity": alert.severity, "namespace": settings.namespace, NAME_LABEL: settings.name}
-    # Without options, `kube-flask status` checks the kind cluster, or the installation of some ./my.yaml.
-    options = f" --namespace {settings.namespace} --name {shlex.quote(settings.name)}"
     return {
         "alert": alert.name,
         "expr": expr,
         **({"for": alert.pending} if alert.pending else {}),
         "labels": {name: value for name, value in labels.items() if value},
-        "annotations": {
-            "summary": COMMAND.sub(lambda command: command[0] + options, alert.summary),
-            "runbook_url": f"{settings.monitoring.runbook_url}#{alert.name.lower()}",
-        },
+        "annotations": _annotations(alert, settings),
     }
+
+
+def _annotations(alert: Alert, settings: Settings) -> dict[str, str]:
+    """Return the alert's texts. The manual has no public address, so there is a link only if the user gives one."""
+    description = f"The next steps are under {alert.name} in kube-flask's {RUNBOOKS}."
+    if alert.command.startswith("kube-flask"):
+        description += f" Without the kube-flask command, run `{_complete(f'{HA} status', settings)}`"
+    url = settings.monitoring.runbook_url
+    return {
+        "summary": f"{alert.summary}. Run `{_complete(alert.command, settings)}`",
+        "description": description,
+        **({"runbook_url": f"{url}#{alert.name.lower()}"} if url else {}),
+    }
+
+
+def _complete(command: str, settings: Settings) -> str:
+    """Return the command for this installation."""
+    return command.format(
+        # Without options, `kube-flask status` checks the kind cluster, or the installation of some ./my.yaml.
+        options=f"--namespace {settings.namespace} --name {shlex.quote(settings.name)}",
+        namespace=settings.namespace,
+        postgres=settings.named("postgres"),
+        tls_secret=settings.tls_secret,
+    )
 
 
 def _availability(settings: Settings) -> list[Alert]:
@@ -77,14 +105,14 @@ def _availability(settings: Settings) -> list[Alert]:
             'absent(kube_flask_role{role="primary"} == 1)',
             "1m",
             "critical",
-            "There is no primary, or Prometheus cannot scrape it: run `ha status`",
+            "There is no primary, so writes fail, or Prometheus cannot scrape it",
         ),
         Alert(
             "NoPooler",
             "absent(kube_flask_pool_ready == 1)",
             "1m",
             "critical",
-            "No pooler pod serves clients, or Prometheus cannot scrape one: run `kube-flask status`",
+            "No pooler pod serves clients, or Prometheus cannot scrape one",
         ),
         Alert(
             "PgBouncerDown",
@@ -92,14 +120,14 @@ def _availability(settings: Settings) -> list[Alert]:
             "kube_flask_pool_ready == 1 unless kube_flask_pool_pooled_clients",
             "1m",
             "critical",
-            "PgBouncer in {{ $labels.pod }} does not answer, although the pod gets clients: read its log",
+            "PgBouncer in {{ $labels.pod }} does not answer, although the pod gets clients",
         ),
         Alert(
             "ClientsLockedOut",
             "kube_flask_serves_clients == 0 or max(kube_flask_pool_endpoints) == 0",
             "1m",
             "critical",
-            "New clients cannot log in or write: `kube-flask status` names the cause",
+            "New clients cannot log in or write",
         ),
         Alert(
             "WritesBlocked",
@@ -128,28 +156,28 @@ def _availability(settings: Settings) -> list[Alert]:
             "kube_flask_login_seconds > 5",
             "1m",
             "warning",
-            "New logins at {{ $labels.pod }} take more than 5 s: look for locks on catalogs or a login storm",
+            "New logins at {{ $labels.pod }} take more than 5 s",
         ),
         Alert(
             "InstanceDamaged",
             "kube_flask_damaged == 1",
             "1m",
             "critical",
-            "{{ $labels.pod }} cannot open its databases: run `ha status`",
+            "{{ $labels.pod }} cannot open its databases",
         ),
         Alert(
             "DataCorruption",
             "kube_flask_corrupt == 1",
             "",
             "critical",
-            "{{ $labels.pod }} has corrupt pages in {{ $labels.relation }}: run `ha status`",
+            "{{ $labels.pod }} has corrupt pages in {{ $labels.relation }}",
         ),
         Alert(
             "ChecksumFailures",
             "increase(kube_flask_checksum_failures_total[15m]) > 0",
             "",
             "warning",
-            "PostgreSQL in {{ $labels.pod }} has read a page with a wrong checksum: check its disk",
+            "PostgreSQL in {{ $labels.pod }} has read a page with a wrong checksum",
         ),
     ]
 
@@ -163,14 +191,14 @@ def _upkeep(settings: Settings) -> list[Alert]:
             "kube_flask_volume_free_bytes < 0.15 * kube_flask_volume_size_bytes",
             "5m",
             "warning",
-            "Less than 15 % of the volume of {{ $labels.pod }} is free: enlarge it",
+            "Less than 15 % of the volume of {{ $labels.pod }} is free",
         ),
         Alert(
             "VolumeAtMaxSize",
             "max by (claim) (kube_flask_volume_at_max_size) == 1",
             "1m",
             "warning",
-            "{{ $labels.claim }} must grow, and has reached its max_size: raise that, or free space",
+            "{{ $labels.claim }} must grow, and has reached its max_size",
         ),
         Alert("SettingRefused", "kube_flask_undone == 1", "5m", "warning", "{{ $labels.what }}"),
         Alert(
@@ -179,14 +207,14 @@ def _upkeep(settings: Settings) -> list[Alert]:
             # A failed node's pods are replaced sooner, and EKS gives up a drain after 15 minutes.
             "10m",
             "warning",
-            "{{ $labels.target }} holds up rollouts or drains ({{ $labels.kind }}): run `ha status`",
+            "{{ $labels.target }} holds up rollouts or drains ({{ $labels.kind }})",
         ),
         Alert(
             "IdentityUnconfirmed",
             "max by (standing) (kube_flask_identity_unconfirmed) == 1",
             "10m",
             "warning",
-            "This installation may be a copy of another ({{ $labels.standing }}): set restore.purpose",
+            "This installation may be a copy of another ({{ $labels.standing }}), and restore.purpose is not set",
         ),
         Alert(
             "PoolersFull",
@@ -194,21 +222,24 @@ def _upkeep(settings: Settings) -> list[Alert]:
             "or kube_flask_pool_pooled_clients > 0.8 * kube_flask_pool_pooled_places",
             "5m",
             "warning",
-            "A pooler in {{ $labels.pod }} has more than 80 % of its clients: run `kube-flask sessions`",
+            "A pooler in {{ $labels.pod }} has more than 80 % of its clients",
+            SESSIONS,
         ),
         Alert(
             "ConnectionsAlmostFull",
             "max(kube_flask_connections / kube_flask_connections_limit) > 0.8",
             "5m",
             "warning",
-            "More than 80 % of the primary's connections are in use: run `kube-flask sessions`",
+            "More than 80 % of the primary's connections are in use",
+            SESSIONS,
         ),
         Alert(
             "CertificateExpires",
             f"min(kube_flask_certificate_expires_seconds) < {expires_s}",
             "",
             "warning",
-            "A TLS certificate expires soon: renew it",
+            "A TLS certificate expires soon",
+            CERTIFICATE if settings.tls_secret else STATUS,
         ),
     ]
 
@@ -220,21 +251,21 @@ def _early_warnings() -> list[Alert]:
             "max by (counter) (kube_flask_wraparound_age - kube_flask_wraparound_warning_age) > 0",
             "5m",
             "critical",
-            "Writes will stop unless VACUUM lowers the {{ $labels.counter }} age: run `kube-flask status`",
+            "Writes will stop unless VACUUM lowers the {{ $labels.counter }} age",
         ),
         Alert(
             "PreparedTransactionOld",
             "max(kube_flask_prepared_transaction_age_seconds) > 900",
             "",
             "warning",
-            "A transaction has been prepared for over 15 minutes: `kube-flask status` names it",
+            "A transaction has been prepared for over 15 minutes",
         ),
         Alert(
             "CollationChanged",
             "max(kube_flask_collation_changed_databases) > 0",
             "5m",
             "warning",
-            "A collation version has changed, so indexes may miss rows: `kube-flask status` names the databases",
+            "A collation version has changed, so indexes may miss rows",
         ),
     ]
 
@@ -248,7 +279,8 @@ def _backups(settings: Settings) -> list[Alert]:
         f"max(kube_flask_restore_untested_seconds) > {2 * backup.test_every_d * DAY_S}",
         "",
         "warning",
-        f"No restore test has passed in {2 * backup.test_every_d} days: `kube-flask restore --test` shows why",
+        f"No restore test has passed in {2 * backup.test_every_d} days",
+        "kube-flask restore --test {options}",
     )
     return [
         Alert(
@@ -264,6 +296,7 @@ def _backups(settings: Settings) -> list[Alert]:
             "5m",
             "critical",
             "WAL is missing in the archive: writes since the gap cannot be restored until the next backup completes",
+            f"{HA} backups",
         ),
         Alert(
             "NoBackup",
@@ -278,14 +311,15 @@ def _backups(settings: Settings) -> list[Alert]:
             # Each full backup takes space until the expiry that follows it.
             "1h",
             "warning",
-            "Less than 25 % of the backup volume is free: enlarge it, or lower backup.keep_d",
+            "Less than 25 % of the backup volume is free",
         ),
         Alert(
             "RecoveryWindowShort",
             "max(kube_flask_recovery_window_short) == 1",
             "1h",
             "warning",
-            f"Point-in-time recovery does not cover the last {backup.keep_d} days: run `ha backups`",
+            f"Point-in-time recovery does not cover the last {backup.keep_d} days",
+            f"{HA} backups",
         ),
         *([untested] if backup.test_every_d else []),
     ]
@@ -302,13 +336,14 @@ def _site(settings: Settings) -> list[Alert]:
             "kube_flask_site_lag_seconds > 300",
             "5m",
             "warning",
-            "{{ $labels.pod }} does not keep up with the active site, which delays a takeover: run `ha status`",
+            "{{ $labels.pod }} does not keep up with the active site, which delays a takeover",
         ),
         Alert(
             "SiteArchiveStopped",
             f"min(kube_flask_site_archive_age_seconds) > {stopped_s}",
             "1m",
             "critical",
-            f"No WAL has arrived from the active site in {stopped_s // 60} minutes: run `kube-flask site status`",
+            f"No WAL has arrived from the active site in {stopped_s // 60} minutes",
+            "kube-flask site status --namespace {namespace}",
         ),
     ]

@@ -38,7 +38,29 @@ ORDINARY = {
     "kube-flask psql --instance postgres-1 …": Expected("pg_last_wal_replay_lsn"),
     "echo … | kube-flask psql --database shop -- -At": Expected(r"\d\n$"),
     "kube-flask report": Expected("wrote kube-flask-report", is_slow=True),
-    "kubectl get pods -A -o wide": Expected("postgres-0"),
+    "kube-flask status --namespace kube-flask --name ''": Expected("healthy"),
+    "kube-flask sessions --namespace kube-flask --name ''": Expected("postgres-0"),
+    "kube-flask restore --test --namespace kube-flask --name ''": Expected("test passed", is_slow=True),
+    "kube-flask psql -- -c 'ALTER ROLE ALL RESET …": Expected("ALTER ROLE"),
+    "kubectl -n kube-flask exec sts/postgres -c postgres -- ha status": Expected("healthy"),
+    "kubectl -n kube-flask exec sts/postgres -c postgres -- ha status --decisions": Expected("postgres-0"),
+    "kubectl -n kube-flask exec sts/postgres -c postgres -- ha backups": Expected("any time"),
+    "kubectl -n kube-flask exec sts/postgres -c postgres -- ha backup --wait": Expected(
+        "is complete", is_slow=True
+    ),
+    "kubectl -n kube-flask exec -it sts/postgres -c postgres -- ha restore --done": Expected(),
+    "kubectl get nodes": Expected("Ready"),
+    "kubectl -n kube-flask get cronjob restore-test": Expected("False"),
+    "kubectl -n kube-flask get secret kube-flask-tls … -enddate": Expected("notAfter="),
+    "kubectl -n kube-flask logs -l app.kubernetes.io/name=certificates": Expected(),
+    "kubectl -n kube-flask logs POD --tail=50": Expected(r"\d:\d"),
+    # A container that has never restarted has no previous log.
+    "kubectl -n kube-flask logs POD --previous --tail=50": Expected(
+        r"previous terminated|\d:\d", exits=(0, 1)
+    ),
+    "kubectl -n kube-flask delete pod POD": Expected(changes=RESTART),
+    "kubectl -n kube-flask scale deployment/pgpool --replicas=2": Expected("scaled"),
+    "kubectl -n kube-flask scale statefulset/backup --replicas=1": Expected("scaled"),
     "kube-flask rotate": Expected(changes=RESTART),
     "kube-flask synth": Expected(),
     "kubectl apply --server-side -f dist": Expected(),

@@ -110,6 +110,6 @@ def calls(text: str) -> Iterator[list[str]]:
     words = list(lexer)
     for place, (before, word) in enumerate(zip([";", *words], words, strict=False)):
         if word in ("ha", "kube-flask") and before in (";", "|", "&&", "--", "until", "do"):
-            yield list(takewhile(lambda one: one.strip("();<>|&"), words[place:]))
+            yield list(takewhile(lambda one: not one or one.strip("();<>|&"), words[place:]))
         elif before == "-c" and words[place - 2] in SHELLS:
             yield from calls(word)

@@ -91,7 +91,7 @@ def test_the_commands_for_two_sites_refuse_an_installation_without_one(user):
     """e2e/test_standby_site.py runs them with two sites."""
     here = f"--context {user.installation.settings.context} --namespace {NAMESPACE}"
     both, refused = {"--context eu --context us": here}, {"exits": (1,), "says": "site"}
-    user.type("kube-flask site status", {"status": f"status {here}"}, **refused)
+    user.type("kube-flask site status --namespace kube-flask", **refused)
     user.type("kube-flask site status --context eu --context us", both, **refused)
     user.type("kube-flask site copy-passwords …", both, **refused)
     user.type("kube-flask site switch …", both, **refused)
@@ -102,11 +102,57 @@ def test_a_table_and_a_database_are_restored_beside_the_live_data(user):
     installation = user.installation
     at = installation.write_orders()
     installation.sql(installation.primary(), "DROP TABLE orders", "shop")
-    user.type("kube-flask restore --table shop.orders …", {TIME: at}, says="The table is now", is_slow=True)
+    user.type(
+        "kube-flask restore --table shop.orders --at '2026…",
+        {TIME: at},
+        says="The table is now",
+        is_slow=True,
+    )
     # The search for a restore point must leave space in /tmp for the agent.
     installation.shell(installation.primary(), "echo in use > /tmp/other")
     point = {"before-the-migration": installation.restore_point}
     user.type("kube-flask restore --database shop …", point, says="The database is now", is_slow=True)
+
+
+def test_a_dropped_table_is_found_in_the_wal_and_put_back(user):
+    installation = user.installation
+    installation.write_orders()
+    # The runbook cuts the time down to a whole second.
+    installation.sql(installation.primary(), "SELECT pg_sleep(1)")
+    installation.sql(installation.primary(), "DROP TABLE orders", "shop")
+    user.run("kube-flask psql --database shop -- -c 'TABLE orders'", exits=(1,), says="does not exist")
+    user.type("kubectl … grep 'relation …", says="ERROR", lines=1)
+    at = (
+        user.type("kubectl … pg_waldump …", says="COMMIT").lines[-1].removeprefix("COMMIT ").partition(".")[0]
+    )
+    fill = {"2027-01-05 15:04:16": at}
+    restored = user.type("kube-flask restore --table shop.orders --at '2027…", fill, is_slow=True)
+    with user.begin("kube-flask psql --database shop") as terminal:
+        terminal.wait_for("shop=#")
+        terminal.press(re.findall("BEGIN;.*COMMIT;", restored.output)[-1] + " TABLE orders;\n")
+        terminal.wait_for("a lamp")
+        terminal.press("\\q\n")
+        Expected().check(terminal.finish())
+    user.judge()
+
+
+def test_the_runbooks_find_a_client_stop_it_and_raise_a_quota(user):
+    address = {"10.244.1.29": user.installation.get("pod/postgres-0")["status"]["podIP"]}
+    user.type("kubectl get pods -A -o wide --field-selector …", address, says="postgres-0")
+    user.installation.kubectl("create", "deployment", "reports", "--image=none", "--replicas=0")
+    user.installation.kubectl("create", "quota", "team-budget", "--hard=pods=19")
+    try:
+        user.type("kubectl -n kube-flask scale deployment/reports --replicas=0", says="scaled")
+        user.type("kubectl -n kube-flask patch resourcequota …", says="patched")
+    finally:
+        user.installation.kubectl("delete", "deployment/reports", "quota/team-budget")
+
+
+def test_a_paused_standby_is_resumed(user):
+    standby = user.installation.standbys()[0]
+    user.installation.sql(standby, "SELECT pg_wal_replay_pause()")
+    user.type("kube-flask psql --instance postgres-0 …", {"postgres-0": standby})
+    assert user.installation.sql(standby, "SELECT pg_is_wal_replay_paused()").strip() == "f"
 
 
 def test_a_restore_in_place_is_undone_with_every_acknowledged_write(user):

@@ -33,10 +33,10 @@ class Monitoring:
     """If true, a ConfigMap with the label `grafana_dashboard: "1"` holds a dashboard for Grafana's sidecar."""
     labels: dict[LabelName, LabelValue] = field(default_factory=dict)
     """Labels for those three objects, to match the selectors of Prometheus and Grafana: `{release: prometheus}`."""
-    runbook_url: Annotated[str, Text(re.compile(r"[^\s#{}$]+"), "a URL without a fragment")] = (
-        "docs/how-to/troubleshooting.md"
-    )
-    """Where your team reads that page. Each alert's `runbook_url` is this, with the alert's entry as the fragment."""
+    runbook_url: Annotated[
+        str, Text(re.compile(r"[^\s#{}$]+"), "a URL without a fragment", optional=True)
+    ] = ""
+    """The address at which your team reads docs/how-to/troubleshooting.md. If set, each alert links to its runbook."""
 
     def __post_init__(self) -> None:
         is_used = self.pod_monitor or self.alerts or self.dashboard

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,6 @@ from synth.settings import Settings
 from synth.settings.load import UsageError, load
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "monitoring.md").read_text()
-RUNBOOKS = (Path(__file__).parents[2] / Settings().monitoring.runbook_url).read_text()
 WEST = ["backup.kind=gcs", "backup.bucket=acme-db", "site.name=west", "site.first=east"]
 ENABLED = [f"monitoring.{one}=true" for one in ("pod_monitor", "alerts", "dashboard")]
 
@@ -72,24 +70,13 @@ def test_the_pod_monitor_needs_only_a_ca_that_exists(sets, scheme, ca):
     assert agent.get("tlsConfig", {}).get("ca") == (ca and {"secret": {"name": ca, "key": "ca.crt"}})
 
 
-def test_every_alert_reads_only_its_own_deployment_and_is_documented():
+def test_every_alert_reads_only_its_own_deployment():
     groups = alerts.rules(load(sets=["name=shop", *WEST]))["groups"]
     rules = [rule for group in groups for rule in group["rules"]]
     for rule in rules:
         assert rule["expr"].count('{namespace="kube-flask", name_prefix="shop"') == rule["expr"].count(
             "kube_flask_"
         )
-    # An entry has a line with the severity and the condition, and then one with what to do.
-    documented = re.findall(r"^### (\w+)\n\n(Critical|Warning): .+\n.+", RUNBOOKS, re.MULTILINE)
-    assert sorted(documented) == sorted((rule["alert"], rule["labels"]["severity"].title()) for rule in rules)
-
-
-def test_every_alert_links_to_its_own_runbook_entry():
-    page = "https://git.example/db/troubleshooting.md"
-    groups = alerts.rules(load(sets=[f"monitoring.runbook_url={page}", *WEST]))["groups"]
-    links = [rule["annotations"]["runbook_url"] for group in groups for rule in group["rules"]]
-    anchors = [heading.lower() for heading in re.findall(r"^### (\w+)$", RUNBOOKS, re.MULTILINE)]
-    assert sorted(links) == sorted(f"{page}#{anchor}" for anchor in anchors)
 
 
 def test_the_dashboards_thresholds_follow_the_settings_and_flux_leaves_its_variables():
@@ -127,11 +114,3 @@ def test_the_dashboards_of_deployments_do_not_replace_each_other():
 def test_invalid_labels_are_refused(sets, message):
     with pytest.raises(UsageError, match=message):
         load(sets=sets)
-
-
-@pytest.mark.parametrize(("sets", "name"), [(["name=shop"], "shop"), ([], "''")])
-def test_the_commands_in_alerts_select_the_installation(sets, name):
-    rules = alerts.rules(load(sets=[*sets, "namespace=web", "backup.kind=volume"]))
-    commands = re.findall(r"`kube-flask [^`]*`", json.dumps(rules))
-    assert commands
-    assert [one for one in commands if not one.endswith(f" --namespace web --name {name}`")] == []
