@@ -15,6 +15,7 @@ from e2e.support.on_call import OnCall, unpacked
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.pod_policy import create
 from e2e.support.waiting import eventually
+from e2e.test_storage_class import grow
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
 
@@ -112,3 +113,25 @@ def test_the_restore_test_passes_although_it_is_evicted_twice(shop: OtherDeploym
         finally:
             running.terminate()
     assert (running.returncode, "The restore test passed" in output) == (0, True), output
+
+
+def test_the_passwords_are_rotated(shop: OtherDeployment) -> None:
+    before = shop.kubectl.secret("kube-flask")["repmgr-password"]
+    succeeds(shop.rotate())
+    assert shop.kubectl.secret("kube-flask")["repmgr-password"] != before
+    assert sql(shop, "TABLE orders") == "42"
+    shop.healthy_primary()
+
+
+def test_the_instances_move_to_another_storage_class(shop: OtherDeployment) -> None:
+    used = shop.kubectl.get("pvc", "data-postgres-0")["spec"]["storageClassName"]
+    like = shop.kubectl.get("storageclass", used)
+    fields = {key: like[key] for key in ("apiVersion", "kind", "provisioner", "volumeBindingMode")}
+    create(shop.kubectl, fields | {"metadata": {"name": NAMESPACE}})
+    try:
+        grow(shop, f"--class={NAMESPACE}")
+        claims = shop.kubectl.get("pvc", "--selector=app.kubernetes.io/name=postgres")
+        assert [one["spec"]["storageClassName"] for one in claims] == [NAMESPACE] * 3
+        assert sql(shop, "TABLE orders") == "42"
+    finally:
+        shop("delete", "storageclass", NAMESPACE)
