@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from cdk8s_plus_33 import k8s
 
@@ -66,6 +66,7 @@ def pod_spec(
     may_have_had_account: bool = False,
     init_container: k8s.Container | None = None,
     pods: Pods,
+    sysctls: Mapping[str, str] | None = None,
     is_stateless: bool = False,
     host_aliases: Sequence[k8s.HostAlias] = (),
 ) -> k8s.PodSpec:
@@ -94,7 +95,7 @@ def pod_spec(
         host_aliases=list(host_aliases) or None,
         image_pull_secrets=[k8s.LocalObjectReference(name=pull)] if pull else None,
         restart_policy=restart_policy,
-        security_context=pod_security_context({}),
+        security_context=pod_security_context(sysctls or {}),
         termination_grace_period_seconds=grace_s,
         node_selector=dict(pods.node_selector) or None,
         tolerations=tolerations or None,
