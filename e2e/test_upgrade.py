@@ -4,6 +4,7 @@ import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -56,6 +57,7 @@ class Versions:
 
     release: Path
     today: Path
+    is_latest: bool
 
 
 @dataclass(frozen=True)
@@ -140,7 +142,8 @@ def platform(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Platfo
 def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Versions]:
     """Install the release of the given commit on new volumes. Afterwards, make sure the current version runs again."""
     settings = platform.settings
-    both = Versions(manifests_of(platform.shell, settings, request.param), manifests.folder(settings))
+    release = manifests_of(platform.shell, settings, request.param)
+    both = Versions(release, manifests.folder(settings), is_latest=request.param == COMMIT)
     try:
         platform.install(both.release)
         yield both
@@ -169,14 +172,20 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
     indirect=["versions"],
 )
 def test_the_release_is_upgraded(
-    platform: Platform, versions: Versions, recorded: Recorded, *, back: bool
+    platform: Platform, versions: Versions, recorded: Recorded, measured: Measured, *, back: bool
 ) -> None:
     data, today = platform.data(), manifests_with(platform.settings, *AS_IN_PRODUCTION)
+    timelines = [primary(platform.target).timeline]
     with recorded(LIGHT_DRAIN) as live:
         for folder in (today, versions.release, today)[: 3 if back else 1]:
             platform.upgrade(folder)
             live.wait_steady()
             assert live.wait_healthy() == []
+            timelines.append(primary(platform.target).timeline)
+    # Each promotion starts a new timeline.
+    switchovers = [after - before for before, after in pairwise(timelines)]
+    measured("switchovers", switchovers)
+    assert switchovers[0] == 1 or not versions.is_latest
     assert platform.data() == data
     assert platform.runs(versions.today)
     # The first release rewrites the role's SCRAM verifier, which PgBouncer and pgpool must agree on again.
