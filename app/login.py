@@ -14,6 +14,7 @@ from sqlalchemy.exc import DisconnectionError
 
 from app.addresses import Addresses
 from app.settings import Settings, SettingsError, read_password
+from app.tls import anchors_file
 
 __all__ = ["Password", "attempts", "log_in"]
 
@@ -80,6 +81,8 @@ def log_in(engine: Engine, settings: Settings, pooled_port: int = 0) -> None:
         user, known = password.login(settings.url.username)
         record.info[MADE_WITH] = user, known[0]
         options = {**options, "user": user} if user else options
+        if ca_file := options.get("sslrootcert"):
+            options = {**options, "sslrootcert": anchors_file(ca_file)}
         if pooled_port:
             try:
                 return _try_passwords(dialect, args, {**options, "port": pooled_port}, known)

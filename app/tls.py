@@ -2,13 +2,42 @@
 
 from __future__ import annotations
 
+import base64
+import re
 import ssl
+import tempfile
 from dataclasses import dataclass
+from functools import cache
 from http.client import HTTPConnection
+from pathlib import Path
 
 from sqlalchemy import URL
 
-__all__ = ["PLAIN", "Tls"]
+__all__ = ["PLAIN", "Tls", "anchors_file"]
+
+BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", re.DOTALL)
+TRUSTED = b"-----BEGIN TRUSTED CERTIFICATE-----\n%s-----END TRUSTED CERTIFICATE-----"
+FOR_SERVERS = bytes.fromhex("300c300a06082b06010505070301")
+"""What `openssl x509 -addtrust serverAuth` appends to a certificate."""
+
+
+def anchors_file(ca_file: str) -> str:
+    """Return a copy of the CA file that marks its CAs as trusted, because libpq otherwise refuses an intermediate CA.
+
+    If that fails, return the file's own name, so that libpq uses it or says what is wrong with it.
+    """
+    try:
+        return _marked_copy(Path(ca_file).read_bytes())
+    except (OSError, ValueError):
+        return ca_file
+
+
+@cache
+def _marked_copy(pem: bytes) -> str:
+    marked = BLOCK.sub(lambda one: TRUSTED % base64.encodebytes(base64.b64decode(one[1]) + FOR_SERVERS), pem)
+    with tempfile.NamedTemporaryFile(suffix=".crt", delete=False) as file:
+        file.write(marked)
+    return file.name
 
 
 @dataclass(frozen=True)
@@ -30,7 +59,7 @@ class Tls:
             return
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if self.mode.startswith("verify"):
-            context.load_verify_locations(self.ca_file)
+            context.load_verify_locations(anchors_file(self.ca_file))
         else:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         try:

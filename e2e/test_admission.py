@@ -9,7 +9,7 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from cluster.deploy import admission, objects
-from cluster.deploy.tests.test_trusted_ca import INTERMEDIATE
+from cluster.deploy.tests.test_trusted_ca import LEAF, STRANGER
 from cluster.kubectl import Kubectl as PlainKubectl
 from cluster.manifests import documents
 from cluster.settings import Settings
@@ -124,9 +124,10 @@ def test_unchecked_pods_do_not_stop_a_deploy(shop: OtherDeployment) -> None:
     assert (note.is_note, "you may not create pods" in note.what) == (True, True)
 
 
-def test_intermediate_ca_is_refused_only_if_tls_is_required(shop: OtherDeployment) -> None:
-    shop("create", "secret", "generic", "shop-tls", f"--from-literal=ca.crt={INTERMEDIATE}")
-    assert "only an intermediate CA" in said(shop.deploy("tls.secret=shop-tls", "tls.mode=require"), 1)
+def test_an_unrelated_ca_is_refused_only_if_tls_is_required(shop: OtherDeployment) -> None:
+    keys = f"--from-literal=ca.crt={STRANGER}", f"--from-literal=tls.crt={LEAF}"
+    shop("create", "secret", "generic", "shop-tls", *keys)
+    assert "no CA in ca.crt" in said(shop.deploy("tls.secret=shop-tls", "tls.mode=require"), 1)
     assert shop("get", "statefulsets", "--output=name") == ""
     text = said(shop.deploy("tls.secret=shop-tls", options=["--dry-run"]), 0)
     # This note needs the cluster's kube-proxy to be recognized.

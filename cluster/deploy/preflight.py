@@ -42,8 +42,8 @@ class Facts:
     deleted: Sequence[Key] = ()
     """The missing Secrets whose values only the running pods may still have."""
     proxy: ServiceProxy = field(default_factory=ServiceProxy)
-    ca: str | None = None
-    """The key `ca.crt` of `tls.secret`, if the pods need it and the user may read it."""
+    certificates: Mapping[str, str] = field(default_factory=dict)
+    """`ca.crt` and `tls.crt` of `tls.secret`, if the pods verify them and the user may read them."""
 
 
 def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> Facts:
@@ -59,8 +59,8 @@ def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> F
     held = deleted_secrets.held_by_pods(settings, wanted, live, _recorded_secrets(kubectl, settings))
     deleted = [one for one in held if _is_absent(kubectl, one)]
     copy_roles = _copy_roles(kubectl, settings, live)
-    proxy, ca = service_proxy.find(kubectl), _required_ca(kubectl, settings, absent)
-    return Facts(version, nodes, classes, volumes, denied, live, absent, copy_roles, deleted, proxy, ca)
+    proxy, pems = service_proxy.find(kubectl), _certificates(kubectl, settings, absent)
+    return Facts(version, nodes, classes, volumes, denied, live, absent, copy_roles, deleted, proxy, pems)
 
 
 def applicable(facts: Facts, settings: Settings, wanted: Sequence[Object]) -> list[Object]:
@@ -89,7 +89,7 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         _nodes(facts.nodes, settings),
         poolers.node_local_problem(settings, _minor(facts.version), _pooler_nodes(facts, settings)),
         poolers.proxy_problem(settings, facts.proxy),
-        trusted_ca.problem(settings.tls.secret, facts.ca),
+        trusted_ca.problem(settings.tls.secret, facts.certificates),
         *poolers.changed_addresses(settings, own),
         *(_storage(facts, one) for one in applied if objects.key(one) not in facts.live),
         _retained_scratch(facts, settings),
@@ -296,14 +296,17 @@ def _is_absent(kubectl: Kubectl, one: Key) -> bool:
     return found is not None and found.strip() in ("", "Namespace Terminating")
 
 
-def _required_ca(kubectl: Kubectl, settings: Settings, absent: Sequence[Key]) -> str | None:
-    """Read `ca.crt` of the user's Secret, and no other key."""
+def _certificates(kubectl: Kubectl, settings: Settings, absent: Sequence[Key]) -> dict[str, str]:
+    """Read the certificates of the user's Secret, but not its private key."""
     secret = Key("Secret", settings.tls.secret, settings.namespace)
     if settings.tls.mode != "require" or not secret.name or secret in absent:
-        return None
+        return {}
     where = secret.name, f"--namespace={secret.namespace}"
-    found = _if_allowed(kubectl, "get", "secret", *where, r"--output=jsonpath={.data.ca\.crt}")
-    return None if found is None else base64.b64decode(found).decode("ascii", errors="ignore")
+    output = r"--output=jsonpath={.data.ca\.crt},{.data.tls\.crt}"
+    if (found := _if_allowed(kubectl, "get", "secret", *where, output)) is None:
+        return {}
+    pems = (base64.b64decode(one).decode("ascii", errors="ignore") for one in found.split(","))
+    return dict(zip(trusted_ca.KEYS, pems, strict=True))
 
 
 def _recorded_secrets(kubectl: Kubectl, settings: Settings) -> list[str]:

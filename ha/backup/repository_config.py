@@ -11,7 +11,7 @@ from ha.backup.s3.signature import Keys
 from ha.base.atomic_file import put
 from ha.base.credentials import decoded
 from ha.base.settings import Settings, SettingsError
-from ha.net.tls import ca_file
+from ha.net.tls import openssl_ca_file
 from ha.postgres.sessions.platform_sessions import HOME
 
 __all__ = [
@@ -179,7 +179,7 @@ def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
     """Return the options that verify the repository's certificate. Without any, the public CAs are trusted."""
     if settings.backup.kind == "volume":
         if settings.tls.mode == "require" and settings.store_is_ours:
-            return {"repo1-storage-ca-file": str(ca_file(settings))}
+            return {"repo1-storage-ca-file": str(openssl_ca_file(settings))}
         # Another kube-flask installation's repository has an unknown CA. Skip verification, as the data is encrypted.
         return {"repo1-storage-verify-tls": "n"}
     if not (own := mounted / "ca.crt").exists():

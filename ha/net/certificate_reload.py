@@ -24,6 +24,7 @@ from ha.base.atomic_file import put
 from ha.base.settings import Settings, SettingsError
 from ha.net import tls, x509
 from ha.net.http import PREFIX
+from ha.net.trust_anchors import anchored
 
 __all__ = ["SWITCH_AFTER", "Certificate", "ensure", "expiry", "files"]
 
@@ -46,7 +47,7 @@ PostgreSQL present the same certificate (SCRAM channel binding).
 TRUSTED_AFTER = timedelta(minutes=1)
 """A CA that was removed from the Secret stays trusted for this long after the switch."""
 CHECK_S = 5.0
-BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
+BLOCK = re.compile(rb"-----BEGIN [A-Z ]*CERTIFICATE-----.*?-----END [A-Z ]*CERTIFICATE-----", re.DOTALL)
 
 
 def ensure(run: Path, name: str) -> tuple[Path, Path]:
@@ -86,6 +87,13 @@ class Certificate:
         self.context = _server_context(self._run)
         """The context for this pod's HTTP servers. It is replaced after each renewal."""
 
+    def warnings(self) -> list[str]:
+        """Return the status message for a Secret that this pod ignores. Any thread may call this."""
+        is_required = self._settings.tls.mode == "require"
+        effect = "cannot start" if is_required else "makes a self-signed one"
+        why = self._refused
+        return [f"the TLS Secret's certificate is ignored, and a new pod {effect}: {why}"] if why else []
+
     def check(self, now: datetime | None = None) -> float:
         """Install the changes that are due, and return the seconds until the next check. Raises OSError."""
         before = files(self._run)
@@ -99,7 +107,9 @@ class Certificate:
         # Resolve the symlink only once, so that all files are of one version. The kubelet updates them by switching it.
         mounted = (tls.MOUNTED / CERTIFICATE).resolve().parent
         new, old = files(mounted), files(self._run)
+        new[2] = anchored(new[2])
         if not new[0] or new == old:
+            self._refused = ""
             return CHECK_S
         if why := self._rejection(mounted):
             if why != self._refused:

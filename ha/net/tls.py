@@ -7,14 +7,17 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 from functools import lru_cache
 from http.client import HTTPConnection
 from pathlib import Path
 
+from ha.base.atomic_file import put
 from ha.base.settings import Settings
+from ha.net.trust_anchors import anchored
 
-__all__ = ["CA_FILE", "MOUNTED", "Connection", "ca_file", "client_context", "keywords"]
+__all__ = ["CA_FILE", "MOUNTED", "Connection", "ca_file", "client_context", "keywords", "openssl_ca_file"]
 
 MOUNTED = Path("/etc/kube-flask/tls")
 """Where the pod's manifest mounts the Secret with the certificate."""
@@ -25,6 +28,15 @@ def ca_file(settings: Settings) -> Path:
     """Return the CA file: the agent's copy, or the mounted Secret's in a pod without an agent."""
     own = settings.run / CA_FILE
     return own if own.exists() else MOUNTED / CA_FILE
+
+
+def openssl_ca_file(settings: Settings) -> Path:
+    """Return the CA file for another program. A pod without an agent needs a copy if that has an intermediate CA."""
+    file = ca_file(settings)
+    if not file.exists() or (marked := anchored(pem := file.read_bytes())) == pem:
+        return file
+    put(copy := settings.run / "anchors.crt", marked)
+    return copy
 
 
 def keywords(settings: Settings) -> dict[str, str]:
@@ -41,7 +53,10 @@ def client_context(trusted: bytes | None) -> ssl.SSLContext:
     if trusted is None:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     elif trusted.strip():
-        context.load_verify_locations(cadata=trusted.decode("ascii", errors="ignore"))
+        # Only a file can mark a CA as trusted. This one is in memory, so that a full /tmp cannot cut the agent off.
+        with open(os.memfd_create(CA_FILE), "wb", buffering=0) as file:
+            file.write(anchored(trusted))
+            context.load_verify_locations(f"/proc/self/fd/{file.fileno()}")
     return context
 
 

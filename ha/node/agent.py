@@ -69,9 +69,10 @@ class Agent:
         for task in self._tasks.create():
             task.start()
         render_config(settings)
+        own = routes(instance, self._decider, self._tasks.blocks, self._tasks.certificate.warnings)
         serve(
             settings.agent_port,
-            [*routes(instance, self._decider, self._tasks.blocks), *self._start_move(), *self._site_routes()],
+            [*own, *self._start_move(), *self._site_routes()],
             others=[p.host for p in settings.possible if p.name != settings.me],
             context=lambda: self._tasks.certificate.context,
             requires_tls=settings.tls.mode == "require",

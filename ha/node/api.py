@@ -65,9 +65,14 @@ def readiness(status: NodeStatus) -> Answer:
     return Answer(503, f"{status.role}, not streaming {status.note}".strip())
 
 
-def routes(instance: Instance, decider: Decider, blocks: Callable[[], Sequence[Block]]) -> list[Route]:
+def routes(
+    instance: Instance,
+    decider: Decider,
+    blocks: Callable[[], Sequence[Block]],
+    tls_warnings: Callable[[], Sequence[str]],
+) -> list[Route]:
     """Return the agent's routes, each with the token that it requires."""
-    api = Endpoints(instance, decider, blocks)
+    api = Endpoints(instance, decider, blocks, tls_warnings)
     reads = Accepted(instance.settings.secrets, "read_token")
     orders = Accepted(instance.settings.secrets, "peer_token")
     return [
@@ -109,9 +114,13 @@ class Endpoints:
     """The handlers of the agent's routes, one method for each."""
 
     def __init__(
-        self, instance: Instance, decider: Decider, blocks: Callable[[], Sequence[Block]] = tuple
+        self,
+        instance: Instance,
+        decider: Decider,
+        blocks: Callable[[], Sequence[Block]] = tuple,
+        tls_warnings: Callable[[], Sequence[str]] = tuple,
     ) -> None:
-        self._blocks = blocks
+        self._blocks, self._tls_warnings = blocks, tls_warnings
         # Read here, so that no status request waits for a program to run.
         self._image = image_contents()
         self._instance, self._decider, self._ask = instance, decider, decider.requests.ask
@@ -164,6 +173,7 @@ class Endpoints:
         """Return this instance's status."""
         # These extra keys are for `ha status` and the pooler agents. Instance agents of any release ignore them.
         wanted = self._instance.wanted()
+        early = [*self._instance.early_warnings.warnings, *self._tls_warnings()]
         more = {
             "wanted": {"members": len(wanted.members), "readers": wanted.readers},
             "state": self._decider.state.value,
@@ -181,7 +191,7 @@ class Endpoints:
             ),
             **({"image": self._image} if self._image else {}),
             **({"blocks": [vars(one) for one in blocks]} if (blocks := self._blocks()) else {}),
-            **({"early_warnings": early} if (early := self._instance.early_warnings.warnings) else {}),
+            **({"early_warnings": early} if early else {}),
             **({"not_backed_up": line} if (line := self._instance.early_warnings.not_backed_up) else {}),
             **({"growth": report} if (report := self._instance.grower.report) else {}),
             **({"action_error": error} if (error := self._decider.lasting_error) else {}),

@@ -16,7 +16,7 @@ from synth.constructs.namespace import add_policies_without_namespace
 from synth.constructs.network_policies import CLIENT
 from synth.constructs.parts import AddPart
 from synth.constructs.patches import apply_patches
-from synth.constructs.pod import container_resources, pod_spec
+from synth.constructs.pod import TLS_DIR, container_resources, pod_spec
 from synth.constructs.postgres_cluster import PARTS, PostgresCluster
 from synth.constructs.rbac import add_role
 from synth.constructs.role_secrets import first_host
@@ -38,6 +38,9 @@ for url; do
 done
 """
 """Each address gets a minute, because for 30 s after an install the DNS cache may still say that it does not exist."""
+CA_COPY = "/dev/shm/ca.crt"
+COPY_CA = f"python3 -m ha.net.trust_anchors < {TLS_DIR}/ca.crt > {CA_COPY}\n"
+"""psql trusts an intermediate CA only if the file marks it as trusted."""
 
 
 class ClusterInRelease(PostgresCluster):
@@ -82,11 +85,12 @@ def _add_test_account(chart: Construct, settings: Settings, workloads: Sequence[
 def _add_test_pod(chart: Construct, settings: Settings, workloads: Sequence[tuple[str, str]]) -> None:
     # The Secret is missing if the pod of its Job is refused, which the test must still be able to say.
     password = k8s.SecretKeySelector(name=settings.secret, key="monitor-password", optional=True)
+    script = COPY_CA + LOG_IN if settings.tls.mode == "require" else LOG_IN
     container = k8s.Container(
         name=TEST,
         image=settings.image("postgres"),
         image_pull_policy=settings.images.pulled,
-        command=["sh", "-ec", LOG_IN, TEST, *_urls(settings)],
+        command=["sh", "-ec", script, TEST, *_urls(settings)],
         env=[
             k8s.EnvVar(name="PGPASSWORD", value_from=k8s.EnvVarSource(secret_key_ref=password)),
             k8s.EnvVar(name="REFUSED_PODS", value=Path(refused_pods.__file__).read_text(encoding="utf-8")),
@@ -116,7 +120,7 @@ def _urls(settings: Settings) -> list[str]:
 
     A standby site has no primary. During a move, the poolers lead to the source, which lacks the role.
     """
-    options = f"{tls_query(settings)}&connect_timeout=10"
+    options = tls_query(settings).replace(f"{TLS_DIR}/ca.crt", CA_COPY) + "&connect_timeout=10"
     wanted = "any" if settings.site.name else "primary"
     instances = ",".join(f"{host}:{PORT}" for host in settings.members)
     urls = [f"postgresql://monitor@{instances}/postgres?{options}&target_session_attrs={wanted}"]

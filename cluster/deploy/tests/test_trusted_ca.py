@@ -1,32 +1,35 @@
 """`deploy` refuses a `ca.crt` with which no pod would start."""
 
-from datetime import UTC, datetime, timedelta
-
 import pytest
-from cryptography import x509 as certificates
-from cryptography.hazmat.primitives import hashes
 
 from cluster.deploy.trusted_ca import problem
 from ha.net import x509
+from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, intermediate
 
-NOW, DAY = datetime.now(UTC), timedelta(days=1)
-ROOT, OWN = x509.new_ca("root", NOW, DAY), x509.new_ca("intermediate", NOW, DAY)
-DRAFT = certificates.CertificateBuilder(
-    ROOT.certificate.subject, OWN.certificate.subject, OWN.key.public_key(), 1, NOW, NOW + DAY
-).add_extension(certificates.BasicConstraints(ca=True, path_length=0), critical=True)
-INTERMEDIATE = x509.Pair(DRAFT.sign(ROOT.key, hashes.SHA256()), OWN.key).certificate_pem
+ISSUER = intermediate("issuer")
+ROOT, STRANGER, INTERMEDIATE = (one.certificate_pem for one in (OURS, ANOTHER, ISSUER))
+LEAF, SELF_SIGNED = (x509.leaf(["db"], NOW, DAY, signer).certificate_pem for signer in (ISSUER, None))
+CUT_OFF = f"{ROOT[:92]}\n-----END CERTIFICATE-----"
 CASES = {
-    "not read": (None, ""),
-    "a root": (ROOT.certificate_pem, ""),
-    "a chain": (INTERMEDIATE + ROOT.certificate_pem, ""),
-    "a self-signed server": (x509.leaf(["db"], NOW, DAY).certificate_pem, ""),
-    "an intermediate": (INTERMEDIATE, "only an intermediate CA"),
-    "no such key": ("", "no certificate"),
-    "other text": ("hello", "no certificate"),
+    "the root of a chain": (ROOT, LEAF + INTERMEDIATE, ""),
+    "an intermediate": (INTERMEDIATE, LEAF, ""),
+    "one CA of several": (STRANGER + INTERMEDIATE, LEAF, ""),
+    "another spelling of the name": (intermediate("ISSUER ").certificate_pem, LEAF, ""),
+    "a self-signed server": (SELF_SIGNED, SELF_SIGNED, ""),
+    "an unrelated root": (STRANGER, LEAF + INTERMEDIATE, "no CA in ca.crt"),
+    "a chain with a gap": (ROOT, LEAF, "no CA in ca.crt"),
+    "the server's own certificate": (LEAF, LEAF, "no CA in ca.crt"),
+    "no such key": ("", LEAF, "no certificate in the key ca.crt"),
+    "a part of a certificate": (CUT_OFF, LEAF, "no certificate in the key ca.crt"),
+    "other text": (ROOT, "hello", "no certificate in the key tls.crt"),
 }
 
 
-@pytest.mark.parametrize(("pem", "words"), CASES.values(), ids=CASES)
-def test_only_a_self_signed_certificate_is_a_trust_anchor(pem, words):
-    found = problem("shop-tls", pem)
+@pytest.mark.parametrize(("trusted", "chain", "words"), CASES.values(), ids=CASES)
+def test_a_trusted_ca_must_have_issued_the_certificate(trusted, chain, words):
+    found = problem("shop-tls", {"ca.crt": trusted, "tls.crt": chain})
     assert (found and not found.is_note and words in found.what) if words else found is None
+
+
+def test_a_secret_that_was_not_read_is_not_refused():
+    assert problem("shop-tls", {}) is None
