@@ -25,7 +25,6 @@ from e2e.support.waiting import eventually
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 
 _, DECLARE, PASSWORDS, WAIT, POINT, SWITCH, CLEAN_UP = (one for one in PAGE if one[0].isdigit())
-GO_BACK = "Go back after the switch"
 SOURCE_PASSWORD = "of: the superuser"
 COPY_STEPS = ("published", "slot created", "subscribed", "compared")
 UNCOMMITTED_STEP, COMMITTED_STEP = "source closed", "target opened"
@@ -67,7 +66,7 @@ def ready(migration: Migration) -> None:
     if migration.status()["phase"] == "switched":
         migration.there("scale", "deployment/shop", "--replicas=0")
         migration.there("wait", "--for=delete", "pod", "--selector=app=shop")
-        migration.follow(GO_BACK)
+        migration.ha("move", "reopen")
         migration.target_sql("SET default_transaction_read_only = off", "DROP TABLE lines, orders, customers")
         migration.ha("move", "start", "--wait")
         migration.there("scale", "deployment/shop", "--replicas=1")
@@ -110,7 +109,8 @@ def test_an_application_moves_without_an_error(migration: Migration, measured: M
     assert migration.source_sql(LEFTOVERS) == migration.target_sql(LEFTOVERS) == ""
     assert migration.target_sql("SELECT has_table_privilege('report', 'orders', 'SELECT')") == "t"
     assert "true" in migration.there("get", "pods", "--selector=role=data", f"--output=jsonpath={IS_READY}")
-    logs = migration.here("logs", "--selector=app.kubernetes.io/name in (postgres, pgpool)", "--tail=-1")
+    pods = "--selector=app.kubernetes.io/name in (postgres, pgpool)"
+    logs = migration.here("logs", pods, "--all-containers", "--tail=-1")
     assert "move step" in logs
     assert SOURCE_PASSWORD not in logs + migration.ha("move", "--json") + migration.ha("status", "--json")
     files = "sh", "-c", 'grep -rlaF "$0" /var/lib/postgresql /run/postgresql; true', SOURCE_PASSWORD[4:]
