@@ -28,6 +28,7 @@ from cluster.images import builder
 from cluster.settings import PRESETS, Settings, cache_dir, for_preset
 from cluster.shell import StepFailed
 from e2e.support.evidence import folder_of, save_diagnostics
+from e2e.support.injector import injecting
 from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import crashes, wait_healthy
 from e2e.support.results import Recorder, ResultsError, kept
@@ -75,6 +76,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         type=int,
         default=1,
         help="how often the tests that measure downtime repeat their fault or switch",
+    )
+    parser.addoption(
+        "--inject",
+        action="append",
+        metavar="NAMESPACE",
+        help="add containers, volumes and variables to this namespace's new pods, as a webhook does",
     )
     parser.addoption("--old-chart", type=Path, help="Bitnami's postgresql-ha chart, for e2e/bitnami")
     for name in ("postgresql", "pgpool"):
@@ -135,6 +142,15 @@ def settings(pytestconfig: pytest.Config) -> Settings:
 @pytest.fixture(scope="session")
 def kubectl(settings: Settings) -> Kubectl:
     return Kubectl(settings)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _injector(pytestconfig: pytest.Config, request: pytest.FixtureRequest) -> Iterator[None]:
+    with ExitStack() as stack:
+        if namespaces := pytestconfig.getoption("inject"):
+            folder = request.getfixturevalue("tmp_path_factory").mktemp("injector")
+            stack.enter_context(injecting(request.getfixturevalue("kubectl"), namespaces, folder))
+        yield
 
 
 @pytest.fixture(scope="session")

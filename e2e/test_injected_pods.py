@@ -1,4 +1,8 @@
-"""The agents and the commands work when a webhook has added containers, volumes and variables to all pods."""
+"""The agents and the commands work when a webhook has added containers, volumes and variables to all pods.
+
+The certificate is from an intermediate CA without its root, as Vault's PKI issues it. The option --inject runs the
+tests of sites, moves and major upgrades with the same webhook.
+"""
 
 import json
 import subprocess
@@ -6,16 +10,23 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
+import yaml
 
 from chaos.deadlines import DEADLINES
+from cluster.operations.containers import has_succeeded
 from cluster.settings import Settings
+from e2e.support import helm
 from e2e.support.injector import SHIPPER, injecting
 from e2e.support.kubectl import Kubectl
 from e2e.support.on_call import OnCall, unpacked
-from e2e.support.other_deployment import OtherDeployment, uninstall
+from e2e.support.other_deployment import IN_FIRST_POD, OtherDeployment, uninstall
 from e2e.support.pod_policy import create
+from e2e.support.upgraded_deployment import UpgradedDeployment
 from e2e.support.waiting import eventually
+from e2e.test_helm import Release
 from e2e.test_storage_class import grow
+from ha.net import x509
+from ha.tests.certificates import ANOTHER, DAY, NOW, intermediate
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
 
@@ -25,7 +36,18 @@ SETS = (
     "backup.kind=volume",
     "todo.enabled=true",
     "todo.service_type=ClusterIP",
+    "tls.mode=require",
+    "tls.secret=shop-tls",
 )
+ISSUER = intermediate("issuer")
+HOSTS = [f"{one}.{NAMESPACE}.svc.cluster.local" for one in ("pgpool", "pgpool-rw", "*.postgres", "backup")]
+LEAF = x509.leaf(HOSTS, NOW - DAY, 3 * DAY, ISSUER)
+LIST_TODOS = """
+from http.client import HTTPConnection
+connection = HTTPConnection("localhost", 8000)
+connection.request("GET", "/api/todos")
+print(connection.getresponse().status)
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -39,7 +61,9 @@ def shop(settings: Settings, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     made = OtherDeployment(own, Kubectl(own), tmp_path_factory.mktemp(NAMESPACE), NAMESPACE)
     made("create", "namespace", NAMESPACE)
     try:
-        with injecting(made.kubectl, NAMESPACE, made.folder):
+        keys = {"tls.crt": LEAF.certificate_pem, "tls.key": LEAF.key_pem, "ca.crt": ISSUER.certificate_pem}
+        made("create", "secret", "generic", "shop-tls", *(f"--from-literal={k}={v}" for k, v in keys.items()))
+        with injecting(made.kubectl, [NAMESPACE], made.folder):
             succeeds(made.deploy(*SETS))
             assert {pod["spec"]["containers"][0]["name"] for pod in made.kubectl.get("pods")} == {SHIPPER}
             sql(made, "CREATE TABLE orders AS SELECT 42 AS a")
@@ -62,11 +86,8 @@ def sql(shop: OtherDeployment, statement: str) -> str:
     return eventually(lambda: shop.as_client(statement), lambda _: True, within=DEADLINES.served)
 
 
-def ha(shop: OtherDeployment, *words: str) -> str:
-    command = [*shop.kubectl.program, "exec", "postgres-0", "--container=postgres", "--", "ha", *words]
-    return succeeds(
-        subprocess.run(command, capture_output=True, text=True, timeout=DEADLINES.healthy, check=False)
-    )
+def ha(shop: OtherDeployment, *words: str, typed: str = "") -> str:
+    return succeeds(UpgradedDeployment(shop, "", "", "").ha(*words, typed=typed))
 
 
 def test_status_psql_sessions_and_report(shop: OtherDeployment) -> None:
@@ -75,6 +96,71 @@ def test_status_psql_sessions_and_report(shop: OtherDeployment) -> None:
     assert "postgres-0" in json.dumps(OnCall(shop.settings, shop.folder).sessions())
     run(shop, "report", "--out=report.tar.gz")
     assert "decision" in unpacked(shop.folder / "report.tar.gz")["logs/postgres-0/postgres.log"]
+
+
+def await_success(shop: OtherDeployment, selector: str) -> None:
+    """Wait until the pod's own container has exited with 0. Its sidecar keeps the pod running."""
+    eventually(
+        lambda: shop.kubectl.get("pods", f"--selector={selector}"),
+        lambda pods: any(map(has_succeeded, pods)),
+        within=DEADLINES.healthy,
+    )
+
+
+def test_every_client_trusts_the_intermediate_ca(shop: OtherDeployment) -> None:
+    url = shop.kubectl.secret("db-shop")["uri"].replace(":5432/", ":6432/")
+    assert ":6432/" in url
+    assert shop(*IN_FIRST_POD, "psql", url, "-Atc", "TABLE orders").strip() == "42"
+    assert (
+        shop("exec", "deployment/todo", "--container=todo", "--", "python3", "-c", LIST_TODOS).strip()
+        == "200"
+    )
+    release = Release(helm.program(shop.settings), shop, list(SETS))
+    for one in yaml.safe_load_all(release("template", "db", release.chart())):
+        if one and one["metadata"]["name"] == "helm-test":
+            create(shop.kubectl, one)
+    await_success(shop, "app.kubernetes.io/name=helm-test")
+    shop("delete", "pod", "helm-test")
+
+
+def test_an_unrelated_ca_is_reported_and_stops_nothing(shop: OtherDeployment) -> None:
+    def trust(ca: x509.Pair, *, is_reported: bool) -> None:
+        shop(
+            "patch", "secret/shop-tls", "--patch", json.dumps({"stringData": {"ca.crt": ca.certificate_pem}})
+        )
+        # A changed annotation makes the kubelet deliver the Secret at once.
+        shop("annotate", "pods", "--all", "--overwrite", f"ca={ca.certificate.serial_number}")
+        eventually(
+            lambda: any("a new pod cannot start" in one for one in shop.report()["warnings"]),
+            is_reported.__eq__,
+            within=DEADLINES.healthy,
+        )
+
+    trust(ANOTHER, is_reported=True)
+    try:
+        assert sql(shop, "UPDATE orders SET a = a RETURNING a") == "42"
+        refused = shop.deploy(*SETS)
+        assert (refused.returncode, "no CA in ca.crt" in refused.stdout + refused.stderr) == (1, True), (
+            refused
+        )
+    finally:
+        trust(ISSUER, is_reported=False)
+
+
+def test_a_scheduled_restore_test_counts_although_its_job_fails_at_the_deadline(
+    shop: OtherDeployment,
+) -> None:
+    def is_tested() -> bool:
+        return any(node.get("backup", {}).get("proven") for node in shop.report()["nodes"])
+
+    ha(shop, "backup", "--wait")
+    assert not is_tested()
+    shop("create", "job", "scheduled", "--from=cronjob/restore-test")
+    await_success(shop, "job-name=scheduled")
+    shop("patch", "job/scheduled", '--patch={"spec": {"activeDeadlineSeconds": 1}}')
+    shop("wait", "job/scheduled", "--for=condition=Failed", "--timeout=50s")
+    assert is_tested()
+    assert "problem" not in succeeds(shop.status())
 
 
 def test_a_switchover_and_a_failover(shop: OtherDeployment) -> None:
@@ -91,6 +177,14 @@ def test_a_table_is_restored(shop: OtherDeployment) -> None:
     assert "is complete" in ha(shop, "backup", "--wait")
     assert "back.orders" in run(shop, "restore", "--table=shop.orders", "--at=latest", "--as=back")
     assert sql(shop, "TABLE back.orders") == "42"
+
+
+def test_the_cluster_is_restored_in_place(shop: OtherDeployment) -> None:
+    ha(shop, "backup", "--wait")
+    ha(shop, "restore", "--at=latest", typed="kube-flask\n")
+    shop.healthy_primary()
+    ha(shop, "restore", "--done")
+    assert sql(shop, "TABLE orders") == "42"
 
 
 def test_the_restore_test_passes_although_it_is_evicted_twice(shop: OtherDeployment) -> None:

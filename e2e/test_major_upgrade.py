@@ -15,6 +15,7 @@ from chaos.clients.scheduling import at_once
 from chaos.deadlines import DEADLINES
 from chaos.faults import disks
 from chaos.targets.kind import controlled
+from cluster.operations.containers import LOCAL_LOGIN
 from cluster.shell import Shell
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.upgraded_deployment import NEW, OLD, PooledWriters, UpgradedDeployment, expected_wait_s
@@ -186,7 +187,14 @@ def test_an_upgrade_then_a_failover_and_restores_of_both_versions(platform, meas
     platform.kill(platform.containers([primary]))
     successor = platform.wait_healthy()[0]["name"]
     assert successor != primary
-    check = "pg_amcheck", "--all", "--install-missing", "--heapallindexed"
+    check = (
+        "pg_amcheck",
+        *LOCAL_LOGIN,
+        "--maintenance-db=postgres",
+        "--all",
+        "--install-missing",
+        "--heapallindexed",
+    )
     assert platform.run(successor, *check).returncode == 0
     assert platform.sql(successor, "INSERT INTO cache DEFAULT VALUES RETURNING 1") == ["1"]
     content = platform.sql(successor, CONTENT)

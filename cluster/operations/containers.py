@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from typing import Any
 
-__all__ = ["LOCAL_PSQL", "has_succeeded", "own_container"]
+__all__ = ["LOCAL_LOGIN", "LOCAL_PSQL", "has_succeeded", "own_container"]
 
-LOCAL_PSQL = "psql", "--no-psqlrc", "-At", "--host=/run/postgresql", "--port=5432", "--username=postgres"
+LOCAL_LOGIN = "--host=/run/postgresql", "--port=5432", "--username=postgres"
+LOCAL_PSQL = "psql", "--no-psqlrc", "-At", *LOCAL_LOGIN
 """psql for an instance's container. It names the whole login, because a webhook may have added variables."""
 
 

@@ -8,7 +8,7 @@ import json
 import ssl
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from e2e.support.kubectl import Kubectl
-from e2e.support.pod_policy import create, only
+from e2e.support.pod_policy import create
 from e2e.support.waiting import eventually
 from ha.net import x509
 
@@ -99,9 +99,10 @@ def _host_address(node: str) -> str:
 
 
 @contextmanager
-def injecting(kubectl: Kubectl, namespace: str, folder: Path) -> Iterator[None]:
-    """Serve the webhook from this process, for the new pods of a namespace that exists."""
-    address, name = _host_address(kubectl.get("nodes")[0]["metadata"]["name"]), f"{namespace}-injector"
+def injecting(kubectl: Kubectl, namespaces: Sequence[str], folder: Path) -> Iterator[None]:
+    """Serve the webhook from this process, for the new pods of these namespaces, which need not exist yet."""
+    address, name = _host_address(kubectl.get("nodes")[0]["metadata"]["name"]), f"{namespaces[0]}-injector"
+    chosen = {"key": "kubernetes.io/metadata.name", "operator": "In", "values": [*namespaces, name]}
     pair = x509.leaf([address], datetime.now(UTC), timedelta(days=1))
     (folder / "webhook.pem").write_text(pair.certificate_pem + pair.key_pem)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -118,16 +119,19 @@ def injecting(kubectl: Kubectl, namespace: str, folder: Path) -> Iterator[None]:
             "rules": [
                 {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
             ],
-            "namespaceSelector": only(namespace),
+            "namespaceSelector": {"matchExpressions": [chosen]},
             "sideEffects": "None",
             "admissionReviewVersions": ["v1"],
         }
         head = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration"}
-        trial = "run", "trial", "--image=none", "--dry-run=server", "--output=json"
+        trial = "run", "trial", f"--namespace={name}", "--image=none", "--dry-run=server", "--output=json"
         try:
+            kubectl("create", "namespace", name)
             create(kubectl, head | {"metadata": {"name": name}, "webhooks": [webhook]})
             eventually(lambda: kubectl(*trial), lambda pod: SHIPPER in pod, within=30)
             yield
         finally:
-            kubectl("delete", "mutatingwebhookconfiguration", name, "--ignore-not-found")
+            kubectl(
+                "delete", "mutatingwebhookconfiguration,namespace", name, "--ignore-not-found", "--wait=false"
+            )
             server.shutdown()

@@ -18,6 +18,7 @@ from chaos.deadlines import DEADLINES
 from cluster import docker
 from cluster.images import builder
 from cluster.kind import load_images
+from cluster.operations.containers import LOCAL_PSQL
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.clients.declared import typist
@@ -135,6 +136,8 @@ class Migration:
         runner = typist(self.settings, self.folder)
         replaced = {
             "-n kube-flask": f"-n {NAMESPACE}",
+            # With --inject, another container is the default one.
+            "exec postgres-0 --": "exec postgres-0 -c postgres --",
             "-n web": f"-n {WEB}",
             "pgpool-rw.kube-flask": f"pgpool-rw.{NAMESPACE}",
             **runner.replaced,
@@ -159,7 +162,8 @@ class Migration:
 
     def inside(self, namespace: str, pod: str, *command: str) -> str:
         """Run a long command in a pod. Raises CalledProcessError."""
-        program = [*self.kubectl.program, f"--namespace={namespace}", "exec", pod, "--", *command]
+        container = ["--container=postgres"] if namespace == NAMESPACE else []
+        program = [*self.kubectl.program, f"--namespace={namespace}", "exec", pod, *container, "--", *command]
         return subprocess.run(
             program, check=True, capture_output=True, text=True, timeout=SQL_S
         ).stdout.strip()
@@ -172,9 +176,9 @@ class Migration:
 
     def target_sql(self, *statements: str, database: str = "shop") -> str:
         """Run statements on the target's primary as its superuser."""
-        options = f"--dbname={database}", "--set=ON_ERROR_STOP=1", "-qAt"
+        options = f"--dbname={database}", "--set=ON_ERROR_STOP=1", "--quiet"
         return self.inside(
-            NAMESPACE, self.primary(), "psql", *options, *(f"--command={one}" for one in statements)
+            NAMESPACE, self.primary(), *LOCAL_PSQL, *options, *(f"--command={one}" for one in statements)
         )
 
     def ha(self, *arguments: str, pod: str = "postgres-0") -> str:
@@ -193,7 +197,7 @@ class Migration:
         """Return the primary's pod."""
         query = "SELECT coalesce((SELECT split_part(sender_host, '.', 1) FROM pg_stat_wal_receiver), CASE WHEN NOT"
         query += " pg_is_in_recovery() THEN current_setting('cluster_name') END)"
-        psql = "psql", "--dbname=repmgr", "-qAtc", query
+        psql = *LOCAL_PSQL, "--dbname=repmgr", "-qc", query
         return eventually(lambda: self.inside(NAMESPACE, "postgres-0", *psql), bool, within=DEADLINES.healthy)
 
     def orders(self) -> list[dict[str, Any]]:

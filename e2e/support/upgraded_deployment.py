@@ -15,6 +15,7 @@ import psycopg2
 from psycopg2.extensions import connection
 
 from chaos.deadlines import DEADLINES
+from cluster.operations.containers import LOCAL_PSQL
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE, Writers, write
@@ -91,14 +92,7 @@ class UpgradedDeployment:
 
     def sql(self, pod: str, *statements: str, database: str = DATABASE) -> list[str]:
         """Run the statements as a superuser, and return the lines of the result."""
-        psql = (
-            "psql",
-            "--no-align",
-            "--tuples-only",
-            "--quiet",
-            "--set=ON_ERROR_STOP=1",
-            f"--dbname={database}",
-        )
+        psql = *LOCAL_PSQL, "--quiet", "--set=ON_ERROR_STOP=1", f"--dbname={database}"
         done = self.run(pod, *psql, typed=";\n".join(statements))
         assert done.returncode == 0, done.stderr
         return done.stdout.splitlines()
@@ -156,9 +150,11 @@ class UpgradedDeployment:
         return {
             pod["metadata"]["name"]: (
                 pod["spec"]["nodeName"],
-                pod["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://"),
+                one["containerID"].removeprefix("containerd://"),
             )
             for pod in found
+            for one in pod["status"]["containerStatuses"]
+            if one["name"] == "postgres"
         }
 
     def password(self) -> str:
