@@ -17,6 +17,7 @@ __all__ = [
     "number",
     "original_managed_fields",
     "resize_error",
+    "size_change_error",
     "size_error",
     "size_of",
     "template_of",
@@ -122,6 +123,16 @@ def template_of(stateful_set: Mapping[str, Any]) -> Template:
 def size_error(size: str) -> str | None:
     """Return an error message if `size` is not a valid value for `storage.size`, else None."""
     return None if SETTING.fullmatch(size) else f"{size!r} is not a valid size; use a value such as 20Gi"
+
+
+def size_change_error(live: str, wanted: str) -> str | None:
+    """Return an error message if applying the manifests would change the volume size, else None."""
+    if not live or not wanted or number(live) == number(wanted):
+        return None
+    return (
+        f"the StatefulSet has volumes of {live} but the manifests request {wanted}; "
+        "kubectl apply cannot resize volumes"
+    )
 
 
 def resize_error(wanted: str, template: str, claims: Sequence[Claim], fixed: Sequence[str]) -> str | None:

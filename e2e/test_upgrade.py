@@ -15,7 +15,7 @@ from chaos.target import TargetError
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
 from cluster import manifests
-from cluster.kind import apply as deploy
+from cluster import up_readiness as deploy
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from e2e.clients.declared import names

@@ -4,9 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from cluster.deploy import objects
 from cluster.deploy.objects import Key, Object
-from cluster.kind.apply import size_change_error
 from cluster.operations.diagnosis import Problem
-from cluster.volumes import number, size_of
+from cluster.volumes import number, size_change_error, size_of
 
 __all__ = ["problems"]
 

@@ -1,7 +1,7 @@
 """Waits until an applied installation is rolled out, is healthy and has its databases."""
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from cluster.deploy import objects
 from cluster.deploy.objects import WORKLOADS, Object
@@ -13,45 +13,63 @@ from cluster.shell import Shell, StepFailed
 from cluster.waiting import attempts
 from synth.settings import Settings
 
-__all__ = ["unfinished", "wait"]
+__all__ = ["unfinished", "wait", "wait_until"]
 
 JOB_NAME = "batch.kubernetes.io/job-name"
 POLL_S = 2.0
 DIAGNOSE_S = 30.0
 """The period of the search for pods that cannot start. In the first seconds, every pod waits for its volume."""
+WAIT_AGAIN = "the manifests are applied, and Kubernetes continues; run the same command to wait again"
 
 
 def wait(
     shell: Shell, installation: Installation, settings: Settings, wanted: Sequence[Object], timeout_s: float
 ) -> str:
-    """Wait with progress, and report each reason why pods do not start once. Raises StepFailed at the timeout.
-
-    No such reason ends the wait, because an autoscaler or a slow registry may still resolve it.
-    """
+    """Wait until the workloads and Jobs among `wanted` are done, and clients can connect. Raises StepFailed."""
     kubectl = Kubectl(installation.program, log=shell.note)
     awaited = [one for one in wanted if one["kind"] in (*WORKLOADS, "Job")]
+    is_standby = False
+
+    def pending() -> str:
+        nonlocal is_standby
+        if is_standby := bool(settings.site.name) and _is_healthy_standby(shell, installation):
+            return ""
+        live = objects.live(kubectl, awaited).values()
+        has_open_job = any(_job(one) for one in live if one["kind"] == "Job")
+        job_pods = _job_pods(shell, installation) if has_open_job else []
+        return unfinished(live, job_pods) or _unusable(shell, installation, settings)
+
+    wait_until(shell, installation, pending, timeout_s)
+    return "the standby site follows the active one" if is_standby else "the database is ready"
+
+
+def wait_until(
+    shell: Shell,
+    installation: Installation,
+    pending: Callable[[], str],
+    timeout_s: float,
+    advice: str = WAIT_AGAIN,
+) -> None:
+    """Show what `pending` returns until that is empty. Raises StepFailed at the timeout.
+
+    Each reason why pods do not start is reported once. None of them ends the wait, because an autoscaler or a slow
+    registry may still resolve it.
+    """
     shown, diagnosed_at, reported = "", 0.0, set[str]()
     for elapsed in attempts(timeout_s, POLL_S):
         try:
-            if settings.site.name and _is_healthy_standby(shell, installation):
-                return "the standby site follows the active one"
-            live, job_pods = objects.live(kubectl, awaited).values(), _job_pods(shell, installation)
-            pending = unfinished(live, job_pods) or _unusable(shell, installation, settings)
-            if pending and elapsed - diagnosed_at > DIAGNOSE_S:
+            if not (awaited := pending()):
+                return
+            if elapsed - diagnosed_at > DIAGNOSE_S:
                 diagnosed_at = elapsed
                 for text in set(map(status.paragraph, status.start_problems(installation, shell))) - reported:
                     reported.add(text)
                     shell.announce(text)
         except (KubectlError, StepFailed) as error:
-            pending = f"the API server ({getattr(error, 'reason', error)})"
-        if not pending:
-            return "the database is ready"
-        if pending != shown:
-            shell.say(f"waiting for {(shown := pending)}")
-    raise StepFailed(
-        f"after {timeout_s:g} s, still waiting for {shown}",
-        "the manifests are applied, and Kubernetes continues; run the same command to wait again",
-    )
+            awaited = f"the API server ({getattr(error, 'reason', error)})"
+        if awaited != shown:
+            shell.say(f"waiting for {(shown := awaited)}")
+    raise StepFailed(f"after {timeout_s:g} s, still waiting for {shown}", advice)
 
 
 def unfinished(live: Iterable[Object], job_pods: Iterable[Object] = ()) -> str:

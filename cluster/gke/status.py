@@ -2,11 +2,11 @@
 
 from rich.console import Console
 
+from cluster import up_readiness
 from cluster.gke import plan, removal, waiting
 from cluster.gke.facts import Facts
 from cluster.gke.run import Run
 from cluster.gke.settings import GkeSettings
-from cluster.kind import apply
 from cluster.kind.status import ha_status, pod_table
 from cluster.shell import Shell, StepFailed
 from kube_flask.typed import typed
@@ -50,5 +50,5 @@ def _check_application(shell: Shell, s: GkeSettings, f: Facts) -> tuple[list[str
     except StepFailed as error:
         return [], str(error), None
     pods = pod_table(shell, s)
-    problem = apply.round_trip(url) or "" if url else "its load balancer has no address"
+    problem = up_readiness.round_trip(url) or "" if url else "its load balancer has no address"
     return [pods, ha_status(shell, s)], problem, url

@@ -6,11 +6,11 @@ import shutil
 from rich.console import Console
 
 from cluster import docker, manifests
-from cluster.kind import apply, health, kind_cluster, restart
+from cluster.kind import health, kind_cluster, restart
 from cluster.operations import status as any_cluster
-from cluster.operations.installation import Installation
 from cluster.settings import Settings
 from cluster.shell import Shell
+from cluster.up_readiness import installation, round_trip
 from kube_flask.typed import typed
 from synth import passphrase
 
@@ -36,12 +36,12 @@ def show(settings: Settings, console: Console) -> int:
     console.print(pod_table(shell, settings), soft_wrap=True, markup=False)
     problem = None
     if manifests.has_todo(manifests.folder(settings)):
-        problem = apply.round_trip(settings.url)
+        problem = round_trip(settings.url)
         console.print(
             f"application {settings.url}: {problem or 'a todo was written and read back'}", markup=False
         )
     table, healthy = _ha_status(shell, settings)
-    found = any_cluster.problems(_installation(settings), shell)
+    found = any_cluster.problems(installation(settings), shell)
     for text in (table, *map(any_cluster.paragraph, found)):
         console.print(text, soft_wrap=True, markup=False)
     return 0 if problem is None and healthy and any_cluster.is_sound(found) else 1
@@ -59,14 +59,8 @@ def ha_status(shell: Shell, settings: Settings) -> str:
 
 
 def _ha_status(shell: Shell, settings: Settings) -> tuple[str, bool]:
-    selector = _installation(settings).selector("postgres")
+    selector = installation(settings).selector("postgres")
     return any_cluster.ha_status(shell.kubectl(settings.namespaced_kubectl), selector)
-
-
-def _installation(settings: Settings) -> Installation:
-    """Return the installation that `up` deployed."""
-    name = manifests.prefix(manifests.folder(settings)).removesuffix("-")
-    return Installation(settings.kubectl, settings.namespace, settings.context, name)
 
 
 def primary(shell: Shell, settings: Settings) -> str:
@@ -79,7 +73,7 @@ def primary(shell: Shell, settings: Settings) -> str:
         "--dbname=postgres",
         "--command=select pg_is_in_recovery()",
     ]
-    named = _installation(settings).named
+    named = installation(settings).named
     for ordinal in range(manifests.postgres_replicas(manifests.documents(manifests.folder(settings))) or 0):
         pod = named(f"postgres-{ordinal}")
         if (kubectl.try_run("exec", pod, "--", *query, timeout_s=10) or "").strip() == "f":

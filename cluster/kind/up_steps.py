@@ -1,6 +1,6 @@
 """The steps of `kube-flask up` on kind, in order."""
 
-from cluster import docker, manifests, tools
+from cluster import docker, manifests, tools, up_readiness
 from cluster.images import builder
 from cluster.kind import apply, kind_cluster, load_images
 from cluster.offline import base, parallel
@@ -42,5 +42,5 @@ def steps(settings: Settings, source: Source) -> list[Step]:
             lambda sh: manifests.ensure(sh, settings, builder.loaded_tags(settings)),
         ),
         Step("apply", "kubectl apply", lambda sh: apply.apply(sh, settings)),
-        Step("todo", "readiness check", lambda sh: apply.wait(sh, settings)),
+        Step("todo", "readiness check", lambda sh: up_readiness.wait(sh, settings)),
     ]

@@ -1,4 +1,3 @@
-import json
 from pathlib import Path
 from typing import Any
 
@@ -7,8 +6,8 @@ import pytest
 from cluster import manifests
 from cluster.images import builder, publish
 from cluster.kind import load_images
-from cluster.kind.apply import crash_looping_pod, pod_summary, size_change_error
 from cluster.shell import StepFailed
+from cluster.volumes import size_change_error
 
 
 def pod(*images: str, init: tuple[str, ...] = ()) -> dict[str, Any]:
@@ -65,34 +64,6 @@ def test_only_nodes_that_lack_an_image_get_it() -> None:
 )
 def test_apply_refuses_to_change_the_volume_size(live: str, wanted: str, refused: bool) -> None:
     assert bool(size_change_error(live, wanted)) is refused
-
-
-@pytest.mark.parametrize(
-    ("reason", "restarts", "expected"),
-    [
-        ("CrashLoopBackOff", 5, "p"),
-        ("CrashLoopBackOff", 4, None),
-        ("ContainerCreating", 9, None),
-        (None, 9, None),
-    ],
-)
-def test_a_crash_looping_pod_is_detected(reason: str | None, restarts: int, expected: str | None) -> None:
-    state = {"waiting": {"reason": reason}} if reason else {"running": {}}
-    status = {"containerStatuses": [{"state": state, "restartCount": restarts}]}
-    pods = [{"metadata": {"name": "new"}, "status": {}}, {"metadata": {"name": "p"}, "status": status}]
-    assert crash_looping_pod(json.dumps({"items": pods})) == expected
-
-
-@pytest.mark.parametrize(
-    ("pods", "expected"),
-    [
-        ("", "no pods yet"),
-        ("a 1/1 Running 0 1m\nj 0/1 Completed 0 1m", "all pods are ready"),
-        ("a 1/1 Running 0 1m\nb 0/1 Pending 0 1m\nc 1/2 Running 0 1m", "waiting for b Pending, c Running"),
-    ],
-)
-def test_the_pod_summary_lists_only_unready_pods(pods: str, expected: str) -> None:
-    assert pod_summary(pods) == expected
 
 
 def test_replicas_are_those_of_the_statefulset() -> None:

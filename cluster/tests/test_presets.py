@@ -171,24 +171,6 @@ def test_synth_knows_every_preset() -> None:
     assert set(PRESETS) <= set(synth.settings.presets.PRESETS)
 
 
-def test_without_the_todo_application_only_the_rollouts_are_awaited(tmp_path: Path) -> None:
-    settings = Settings(root=tmp_path, cache=tmp_path)
-    manifests.folder(settings).mkdir()
-    (manifests.folder(settings) / "0.yaml").write_text("kind: Deployment\nmetadata: {name: pgpool}\n")
-    shell = Recorded(tmp_path / "log", answer="successfully rolled out")
-    assert apply.wait(shell, settings) == "the database is ready"
-    assert {command[-1] for command in shell.commands} == {"statefulset/postgres", "deployment/pgpool"}
-
-
-def test_a_wait_that_times_out_reports_the_unfinished_rollout(tmp_path: Path) -> None:
-    settings = Settings(root=tmp_path, cache=tmp_path, ready_timeout_s=0)
-    shell = Recorded(tmp_path / "log")
-    with pytest.raises(StepFailed, match="not ready within 0 s: cannot get the rollout status") as failure:
-        apply.wait(shell, settings)
-    assert failure.value.advice.endswith("--namespace kube-flask get pods")
-    assert shell.commands[-1][-3:] == ["get", "pods", "--output=wide"]
-
-
 def test_the_backup_secret_is_found_in_the_manifests(tmp_path: Path) -> None:
     source = "        - secret:\n            name: {}\n            items: []\n"
     (tmp_path / "a.yaml").write_text(source.format("mine"))

@@ -17,9 +17,10 @@ from typing import Any
 
 import pytest
 
+from cluster import up_readiness
 from cluster.__main__ import main
-from cluster.gke import cli, tool, waiting
-from cluster.kind import apply
+from cluster.deploy import readiness
+from cluster.gke import cli, tool
 from cluster.settings import cache_dir
 
 FOLDER = Path(__file__).with_name("recorded")
@@ -43,8 +44,8 @@ class Tools:
         self.cache = cache_dir(os.environ) / "gke" / "my-shop-1234_us-central1_kube-flask"
         monkeypatch.setattr(subprocess, "Popen", self.started)
         monkeypatch.setattr(tool, "found", lambda: "all installed")
-        monkeypatch.setattr(waiting, "POLL_S", 0.0)
-        monkeypatch.setattr(apply, "round_trip", lambda url: None)
+        monkeypatch.setattr(readiness, "POLL_S", 0.0)
+        monkeypatch.setattr(up_readiness, "round_trip", lambda url: None)
         monkeypatch.setattr(cli.publish, "by_content", self.wanted)
 
     @staticmethod

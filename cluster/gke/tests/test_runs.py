@@ -15,7 +15,7 @@ from cluster.gke.tests.examples import made
 from cluster.gke.tests.recorded import Tools, parts
 
 CREATE, BIND = "container clusters create", "projects add-iam-policy-binding"
-POLLS = (" get service", " get pods", " rollout ", " version ", " add-labels ")
+POLLS = (" get service", " get statefulset/", " version ", " add-labels ")
 """Commands that a dry run describes instead of printing: polling, and labelling disks that do not exist yet."""
 
 
