@@ -35,7 +35,7 @@ def compare_with_archive(settings: Settings, statuses: Answers) -> str:
     """Return whether a restore would lose less than the promotion of this instance, whose status must be known."""
     me = statuses[settings.me]
     assert me is not None
-    records = [one.memory for one in statuses.values() if one and isinstance(one.memory, Record)]
+    records = [one.vote_record for one in statuses.values() if one and isinstance(one.vote_record, Record)]
     lineage = newest(record.lineage for record in records)
     try:
         tool = reader(settings)

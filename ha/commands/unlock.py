@@ -37,10 +37,13 @@ def render_records(
             table.add_row(
                 name, "?", "", "", "", "", str(responses[name].get("error", "invalid status response"))
             )
-        elif isinstance(status.memory, Lost):
-            table.add_row(name, status.role, "", "", "", "", status.memory.why)
+        elif isinstance(status.vote_record, Lost):
+            table.add_row(name, status.role, "", "", "", "", status.vote_record.why)
         else:
-            record, where = status.memory, str(status.position) if status.settled else "unknown"
+            record, where = (
+                status.vote_record,
+                str(status.position) if status.has_replayed_all_wal else "unknown",
+            )
             holds = ", ".join(map(str, sorted(record.holds)))
             table.add_row(
                 name, status.role, str(record.promise), str(record.floor), holds, where, status.note

@@ -31,14 +31,14 @@ def read_records(responses: Mapping[str, Mapping[str, Any]]) -> dict[str, NodeSt
 def as_recorded(settings: Settings, statuses: Answers) -> Settings:
     """Return the settings with the number of voting instances that this instance's vote record has."""
     own = statuses.get(settings.me)
-    return settings.resized((newest(own.memory) if own else 0) or len(settings.members))
+    return settings.resized((newest(own.vote_record) if own else 0) or len(settings.members))
 
 
 def unlock_advice(settings: Settings, nodes: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     """Yield what keeps the instances from electing a primary, and the command. Yield nothing if they can elect one."""
     statuses = read_records({str(node["name"]): node for node in nodes})
     voting = [one for one in statuses.values() if one and not settings.member(one.name).is_reader]
-    if any(one.leads is not None or one.streaming or one.upgrading for one in voting):
+    if any(one.primary_in_epoch is not None or one.streaming or one.upgrading for one in voting):
         # There is a primary, even if this pod cannot reach it, or it is down on purpose.
         return
     if all(statuses.values()) and _has_lost_all_data(voting):
@@ -52,7 +52,7 @@ def unlock_advice(settings: Settings, nodes: Sequence[Mapping[str, Any]]) -> Ite
     if any(isinstance(_decide(settings, statuses, name, []), WillElect) for name in fit):
         return
     # An instance that is starting will vote soon, so it is never given up.
-    for without in ([], [one for one in voting if one.why_unfit and one.whole]):
+    for without in ([], [one for one in voting if one.why_unfit and one.has_complete_data]):
         for name in fit:
             if isinstance(plan := _decide(settings, statuses, name, without), Unlock):
                 yield from _reasons(without)
@@ -62,9 +62,11 @@ def unlock_advice(settings: Settings, nodes: Sequence[Mapping[str, Any]]) -> Ite
 
 def _has_lost_all_data(voting: Sequence[NodeStatus]) -> bool:
     """Return whether the volumes are empty or half rewound, and a vote record keeps a new cluster from starting."""
-    if any(one.whole or one.site or one.role == "starting" for one in voting):
+    if any(one.has_complete_data or one.site or one.role == "starting" for one in voting):
         return False
-    records = {Member(one.name).ordinal: one.memory for one in voting if isinstance(one.memory, Record)}
+    records = {
+        Member(one.name).ordinal: one.vote_record for one in voting if isinstance(one.vote_record, Record)
+    }
     # Ordinal 0 writes its record before it creates the first data.
     return any(ordinal or record.highest for ordinal, record in records.items())
 

@@ -128,7 +128,7 @@ def _why_not_reclone(
 ) -> str | None:
     """Return why it is not this standby's turn, or why writes need it."""
     primary = primary_of(others)
-    if primary is None or primary.leads != me.following:
+    if primary is None or primary.primary_in_epoch != me.following:
         return "the repair waits for a primary"
     streaming = {replica.name for replica in primary.replicas if replica.state == "streaming"}
     if missing := sorted(set(voters) - streaming - {primary.name}):

@@ -51,7 +51,7 @@ def is_out_of_space(error: Exception) -> bool:
 
 
 def _follows(status: NodeStatus | None, epoch: Epoch) -> bool:
-    return status is not None and isinstance(status.memory, Record) and status.memory.floor == epoch
+    return status is not None and isinstance(status.vote_record, Record) and status.vote_record.floor == epoch
 
 
 def next_source(
@@ -166,6 +166,6 @@ class Clone:
     def _lineage(self) -> str:
         """Return the name under which the primary stores its backups."""
         primary = self.status_now(self.primary)
-        if primary is None or not isinstance(primary.memory, Record) or not primary.memory.lineage:
+        if primary is None or not isinstance(primary.vote_record, Record) or not primary.vote_record.lineage:
             raise Unreachable(f"{self.primary} does not report where its backups are")
-        return primary.memory.lineage
+        return primary.vote_record.lineage

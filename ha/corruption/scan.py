@@ -124,7 +124,7 @@ class ChecksumScan:
         """Read about one megabyte if a job is due, and return the pause until the next call."""
         try:
             self._follow_data()
-            if not (self._volume.whole and self._is_running() and self._poll()):
+            if not (self._volume.has_complete_data and self._is_running() and self._poll()):
                 return POLL_S
             self._schedule_pass()
             return self._work()
@@ -145,7 +145,7 @@ class ChecksumScan:
             self._state = ScanState.load(self._state_file, identity, time.time())
             self._suspect, self._search_again_at = {}, {}
         state = self._state
-        if not self._volume.whole and (state.verified or state.path):
+        if not self._volume.has_complete_data and (state.verified or state.path):
             # pg_rewind copies pages from another instance without verifying them.
             state.verified = None
             state.begin_pass(time.time(), is_requested=state.is_requested)
@@ -327,7 +327,7 @@ class ChecksumScan:
 
     def _is_unchanged(self) -> bool:
         """Return whether the data directory is still the one that the state describes."""
-        return self._volume.whole and self._files.identity() == self._state.identity
+        return self._volume.has_complete_data and self._files.identity() == self._state.identity
 
     def _save(self) -> None:
         self._save_at = time.monotonic() + SAVE_S

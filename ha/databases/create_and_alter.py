@@ -189,7 +189,7 @@ class Databases:
 
     def follow(self, me: NodeStatus) -> None:
         """On the primary, apply what is pending: at once if the settings changed, else periodically. Never raises."""
-        leads = me.leads if me.role == "primary" else None
+        leads = me.primary_in_epoch if me.role == "primary" else None
         if leads != self._leads:
             self._leads, self._wanted, self._lost = leads, None, {}
             self._watch = AccessWatch(self._session)

@@ -100,9 +100,9 @@ class Maintenance:
             self._repmgrd.stop()
         if me.role == "standby" and me.streaming:
             self._volume.drop_aside(OnInstance(me.receiving_from or me.name))
-        elif me.role != "primary" or me.leads is None:
+        elif me.role != "primary" or me.primary_in_epoch is None:
             return
-        if 0 < newest(me.memory) <= self._settings.self_member.ordinal:
+        if 0 < newest(me.vote_record) <= self._settings.self_member.ordinal:
             # repmgrd must not promote a non-voting instance.
             self._repmgrd.stop()
             return

@@ -72,9 +72,9 @@ class Passwords:
     def follow(self, me: NodeStatus) -> None:
         """Read the Secret's files and, on the primary, set the roles' passwords from them. Raises psycopg2.Error."""
         self._settings.secrets.renew()
-        if me.role != "primary" or me.leads is None:
+        if me.role != "primary" or me.primary_in_epoch is None:
             return
-        wanted = me.leads, replace(self._settings.secrets)
+        wanted = me.primary_in_epoch, replace(self._settings.secrets)
         if self._wanted != wanted:
             self._wanted, self._since, self._given = wanted, time.monotonic(), False
         # Once all passwords have been set, any other password came from SQL or a dump, and is replaced at once.

@@ -100,8 +100,10 @@ def is_first_instance_new(now: Snapshot) -> bool:
     A cluster never shrinks to one instance, so ordinal 0 was initialized again, with `postgres.nodes: 1`.
     """
     first = now.everyone.get(now.settings.member_at(0).name)
-    has_voted = now.quorum.ordinal < MIN_CLUSTER_SIZE and min(sizes_that_count(now.me.memory), default=1) > 1
-    return has_voted and first is not None and largest(first.memory) == 1
+    has_voted = (
+        now.quorum.ordinal < MIN_CLUSTER_SIZE and min(sizes_that_count(now.me.vote_record), default=1) > 1
+    )
+    return has_voted and first is not None and largest(first.vote_record) == 1
 
 
 # While PostgreSQL is down.
@@ -159,12 +161,12 @@ def why_not_join(now: Snapshot) -> str | None:
 
 def how_to_start(now: Snapshot) -> Start:
     """Return how PostgreSQL starts, or why it does not start yet."""
-    me, sizes = now.me, sizes_that_count(now.me.memory)
+    me, sizes = now.me, sizes_that_count(now.me.vote_record)
     running = [now.settings.member(name).ordinal for name, one in now.everyone.items() if one and one.lsn]
     has_switched = me.handing_over or min(map(now.ago_s, Cause)) < timeouts.ELECTION_GRACE_S
     how = decide_start(
         now.quorum,
-        me.memory,
+        me.vote_record,
         now.local_data,
         now.voters if now.local_data.present else now.everyone,
         now.held_s(is_down),
@@ -172,7 +174,9 @@ def how_to_start(now: Snapshot) -> Start:
         missed=len(sizes) > 1 and not is_majority(now.quorum, sizes, running),
         switched=has_switched and not now.is_terminating,
     )
-    electors = sum(bool(a and a.in_recovery and isinstance(a.memory, Record)) for a in now.voters.values())
+    electors = sum(
+        bool(a and a.in_recovery and isinstance(a.vote_record, Record)) for a in now.voters.values()
+    )
     has_alternative = electors >= now.quorum.needed or not has_space_to_promote(now)
     if isinstance(how, Resume) and now.exits.was_disk_full and has_alternative:
         # As primary, PostgreSQL would crash again at the next WAL segment. As a standby, this instance can vote for a
@@ -214,11 +218,11 @@ def _commits_need_me(now: Snapshot, primary: NodeStatus) -> bool:
 
 def has_more_wal(other: NodeStatus | None, me: NodeStatus) -> bool:
     """Return whether another standby's WAL continues this one's (failover.md, rule 22)."""
-    if other is None or not (other.in_recovery and other.whole and other.settled):
+    if other is None or not (other.in_recovery and other.has_complete_data and other.has_replayed_all_wal):
         return False
-    if not (isinstance(other.memory, Record) and isinstance(me.memory, Record)):
+    if not (isinstance(other.vote_record, Record) and isinstance(me.vote_record, Record)):
         return False
-    return continues(me.memory.history, me.lsn, other.memory.history, other.lsn)
+    return continues(me.vote_record.history, me.lsn, other.vote_record.history, other.lsn)
 
 
 def wal_source(now: Snapshot) -> str | None:
@@ -239,7 +243,9 @@ def is_inconsistent(now: Snapshot) -> bool:
 def stuck_lsn(now: Snapshot) -> tuple[int] | None:
     """Return the LSN at which replay stands, although more WAL was received and streaming has ended."""
     me = now.me
-    waits = now.is_standby and me.received > me.lsn and not (me.settled or me.streaming or me.paused)
+    waits = (
+        now.is_standby and me.received > me.lsn and not (me.has_replayed_all_wal or me.streaming or me.paused)
+    )
     return (me.lsn,) if waits and not now.evidence.replay_waits_for_disk else None
 
 
@@ -256,7 +262,10 @@ def must_resume_first_epoch(now: Snapshot) -> bool:
     """
     if not now.record or now.record.promise != GENESIS.leading:
         return False
-    electors = sum(bool(one and one.whole and isinstance(one.memory, Record)) for one in now.voters.values())
+    electors = sum(
+        bool(one and one.has_complete_data and isinstance(one.vote_record, Record))
+        for one in now.voters.values()
+    )
     return electors + 1 < now.quorum.needed and isinstance(how_to_start(now), Resume)
 
 
@@ -289,7 +298,7 @@ def has_replay_backlog(now: Snapshot) -> bool:
     """Return whether replay keeps the walreceiver from starting, while the primary lacks synchronous standbys."""
     me, is_voting = now.me, now.quorum.ordinal < now.quorum.members
     is_needed = is_voting and now.observation.state is PrimaryState.NO_PROGRESS
-    return is_needed and me.in_recovery and not (me.streaming or me.settled)
+    return is_needed and me.in_recovery and not (me.streaming or me.has_replayed_all_wal)
 
 
 def rereads_partial_record(me: NodeStatus, observation: PrimaryObservation) -> bool:
@@ -298,7 +307,7 @@ def rereads_partial_record(me: NodeStatus, observation: PrimaryObservation) -> b
     That keeps the startup process so busy that it misses the request to stop receiving, so this instance cannot vote.
     """
     is_lost = observation.state not in (PrimaryState.HEALTHY, PrimaryState.NO_PROGRESS)
-    return is_lost and me.settled and not me.streaming and me.received - me.lsn > REREAD_BYTES
+    return is_lost and me.has_replayed_all_wal and not me.streaming and me.received - me.lsn > REREAD_BYTES
 
 
 @timed
@@ -313,7 +322,7 @@ def blames_primary(now: Snapshot) -> bool:
 
     Otherwise this standby may be the cause of the stall, and it would be no better as primary.
     """
-    is_able = now.evidence.has_quick_disk and (now.me.streaming or now.me.settled)
+    is_able = now.evidence.has_quick_disk and (now.me.streaming or now.me.has_replayed_all_wal)
     return now.observation.state is PrimaryState.NO_PROGRESS and is_able
 
 
@@ -326,7 +335,7 @@ def lacks_voters(now: Snapshot) -> bool:
 def election_in_s(now: Snapshot) -> float:
     """Return the seconds until this standby starts an election: 0 or less for now, infinity if it starts none."""
     me, seen, failpoints = now.me, now.observation, now.settings.failpoints
-    if seen.state is PrimaryState.HEALTHY or not (now.record and me.in_recovery and me.settled):
+    if seen.state is PrimaryState.HEALTHY or not (now.record and me.in_recovery and me.has_replayed_all_wal):
         return math.inf
     if proposed(now.quorum, now.record) is None or is_upgrade_under_way(now.known) or lacks_voters(now):
         return math.inf
@@ -370,8 +379,8 @@ def final_positions_in_s(now: Snapshot) -> float:
 
 def why_distrust_repmgrd(now: Snapshot) -> str | None:
     """Return why no election starts although repmgrd has lost contact with the primary, or None."""
-    if now.me.assured is not None:
-        return f"the primary of epoch {now.me.assured} reports that replication makes progress"
+    if now.me.progressing_epoch is not None:
+        return f"the primary of epoch {now.me.progressing_epoch} reports that replication makes progress"
     if is_repmgrd_mistaken(now.observation, now.me.following):
         return f"this instance follows epoch {now.me.following}: {now.observation.state.value}"
     if is_upgrade_under_way(now.known):
@@ -402,7 +411,9 @@ def lacks_standbys(now: Snapshot) -> bool:
 @timed
 def is_cut_off(now: Snapshot) -> bool:
     """Return whether this primary is isolated. That is expected after `ha unlock`, until it has had standbys."""
-    may_be_alone = now.record is not None and now.record.is_forced and now.acknowledged != now.me.leads
+    may_be_alone = (
+        now.record is not None and now.record.is_forced and now.acknowledged != now.me.primary_in_epoch
+    )
     reached = {name: one for name, one in now.voters.items() if name not in now.unreached}
     heard = witnesses(now.record, reached) if now.record else 0
     return now.is_primary and is_isolated(now.quorum, now.me.confirming, heard) and not may_be_alone
@@ -456,7 +467,7 @@ def why_superseded(now: Snapshot, *, is_alone: bool = False) -> str | None:
     """Return why a primary must stop for a newer epoch (failover.md, rule 15). is_alone: it lacks standbys."""
     confirming = progressing_standbys(now.me) if is_alone else now.quorum.sync_standbys
     facts = Facts(primary=True, confirming=confirming)
-    decided = next_step(now.quorum, now.me.memory, facts, now.peers(now.voters))
+    decided = next_step(now.quorum, now.me.vote_record, facts, now.peers(now.voters))
     return decided.why if isinstance(decided, StepDown) else None
 
 

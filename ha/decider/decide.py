@@ -88,7 +88,7 @@ def answer_request(state: State, now: Snapshot) -> Action:
             return _unlock(now, voters, without)
         case _ if not now.is_standby or now.is_terminating:
             return Refuse(f"this instance is {'terminating' if now.is_terminating else state.value}")
-        case TakeOver(handoff=handoff) if not quorum.may_take_over(now.me.memory, handoff):
+        case TakeOver(handoff=handoff) if not quorum.may_take_over(now.me.vote_record, handoff):
             return Refuse(f"this instance does not follow the primary of epoch {handoff}")
         case TakeOver(why, handoff, above, members):
             return Elect(why, (above, *epochs_seen(now.known)), handoff, members=members)
@@ -155,10 +155,10 @@ def discard_foreign_data(now: Snapshot) -> Action | None:
     primary, me = primary_of(now.known), now.me
     if primary is None:
         return None
-    may_be_foreign = now.quorum.ordinal >= min(largest(me.memory), MIN_CLUSTER_SIZE)
+    may_be_foreign = now.quorum.ordinal >= min(largest(me.vote_record), MIN_CLUSTER_SIZE)
     if may_be_foreign and (why := why_foreign(now.settings.self_member, me, primary)):
         return Disown(why)
-    lineage = primary.memory.lineage if isinstance(primary.memory, Record) else ""
+    lineage = primary.vote_record.lineage if isinstance(primary.vote_record, Record) else ""
     if now.record and now.followed and me.streaming and lineage not in ("", now.record.lineage):
         return Persist(replace(now.record, lineage=lineage))
     return None
@@ -184,10 +184,12 @@ def replace_data(now: Snapshot) -> Action | None:
     """Run the planned rewind or clone. Plan a clone if the data is missing, unusable or without a vote record."""
     if now.is_resync_planned:
         return Step.RESYNC
-    if now.me.whole and now.record and not when.is_data_unusable(now):
+    if now.me.has_complete_data and now.record and not when.is_data_unusable(now):
         return None
     # A lost vote record is rebuilt from the records of all instances that respond, voting or not.
-    match next_step(now.quorum, now.me.memory, Facts(whole=False), when.peers_for_rebuild(now)):
+    match next_step(
+        now.quorum, now.me.vote_record, Facts(has_complete_data=False), when.peers_for_rebuild(now)
+    ):
         case quorum.Reclone(record, ordinal):
             return Follow(ordinal, record=record)
         case quorum.Follow(ordinal, epoch) if epoch != now.resync_blocked:
@@ -219,13 +221,13 @@ def stop_or_resume_promotion(now: Snapshot) -> Action | None:
     """Stop a PostgreSQL that was promoted manually, and resume an interrupted promotion (failover.md, rule 13)."""
     if now.me.role == "primary":
         return Step.STOP_UNAUTHORISED
-    return Step.RESUME_PROMOTION if now.is_resuming and now.me.settled else None
+    return Step.RESUME_PROMOTION if now.is_resuming and now.me.has_replayed_all_wal else None
 
 
 def reclone_damaged_data(now: Snapshot) -> Action | None:
     """Reclone a standby that cannot open its databases, or whose turn it is to be repaired."""
     primary = now.followed
-    if primary is None or primary.leads == now.resync_blocked:
+    if primary is None or primary.primary_in_epoch == now.resync_blocked:
         return None
     if now.held_s(when.may_reclone_damaged) > timeouts.DAMAGED_S:
         return Reclone(f"it cannot open its databases: {now.me.damage}", primary)
@@ -266,7 +268,7 @@ def release_reserve(now: Snapshot) -> Action | None:
 def follow_or_elect(now: Snapshot) -> Action | None:
     """Follow the newest primary that the vote record allows, or start an election when one is due."""
     facts, is_due = Facts(following=now.me.following), when.election_in_s(now) <= 0
-    match next_step(now.quorum, now.me.memory, facts, now.peers(now.known), election_due=is_due):
+    match next_step(now.quorum, now.me.vote_record, facts, now.peers(now.known), election_due=is_due):
         case quorum.Release(closed) if now.record:
             return Persist(quorum.release(now.record, dict(closed)))
         case quorum.Follow(ordinal):
@@ -286,7 +288,7 @@ def fetch_missing_wal(now: Snapshot) -> Action | None:
     source = when.wal_source(now)
     if now.receives_in_agent:
         return None if source else Step.DETACH
-    return Fetch(source) if source and now.me.settled else None
+    return Fetch(source) if source and now.me.has_replayed_all_wal else None
 
 
 def admit_readers(now: Snapshot) -> Action | None:
@@ -329,7 +331,7 @@ def wait_as_standby(now: Snapshot) -> Action | None:
     """Wait until an election is due, and say why this standby does not stream."""
     if now.me.streaming:
         return Wait(within_s=when.election_in_s(now))
-    stay = next_step(now.quorum, now.me.memory, Facts(following=now.me.following), now.peers(now.known))
+    stay = next_step(now.quorum, now.me.vote_record, Facts(following=now.me.following), now.peers(now.known))
     return Wait(stay.why if isinstance(stay, quorum.Stay) else "", when.election_in_s(now))
 
 
@@ -442,10 +444,12 @@ def elect_upgraded_data(now: Snapshot) -> Action | None:
     if now.is_held_for_upgrade:
         return Wait()
     epoch = now.upgraded_in
-    if epoch is None or now.is_terminating or not (now.is_standby and now.me.settled):
+    if epoch is None or now.is_terminating or not (now.is_standby and now.me.has_replayed_all_wal):
         return None
     why = f"upgraded to PostgreSQL {now.me.major}"
-    return Elect(why, epochs_seen(now.known), epoch) if quorum.may_take_over(now.me.memory, epoch) else None
+    return (
+        Elect(why, epochs_seen(now.known), epoch) if quorum.may_take_over(now.me.vote_record, epoch) else None
+    )
 
 
 def as_postgres_state(now: Snapshot) -> Action | None:

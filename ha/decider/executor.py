@@ -140,7 +140,7 @@ class Executor:
 
     def _run(self, action: Action, now: Snapshot) -> Reply | None:
         """Run one action to its end. Return None if it should not count as an attempt."""
-        instance, actions = self._instance, self._instance.actions
+        instance, control = self._instance, self._instance.control
         match action:
             case Step():
                 return self._step(action, now)
@@ -167,10 +167,10 @@ class Executor:
                 self._start(how)
             case do.Restart(why, immediate):
                 log.warning("decision restart: %s", why)
-                actions.stop(why, immediate=immediate)
+                control.stop(why, immediate=immediate)
             case do.StepDown(why):
                 log.warning("decision step down: %s; immediate stop", why)
-                actions.stop(why, immediate=True)
+                control.stop(why, immediate=True)
             case do.Follow():
                 self._follow(action, now)
             case do.Fetch(source):
@@ -188,7 +188,7 @@ class Executor:
         return DONE
 
     def _step(self, step: Step, now: Snapshot) -> Reply | None:
-        instance, actions = self._instance, self._instance.actions
+        instance, control = self._instance, self._instance.control
         match step:
             case Step.INITIALIZE:
                 return self._initialize(now)
@@ -197,30 +197,30 @@ class Executor:
             case Step.REPORT_EXIT:
                 self._report_exit()
             case Step.RESUME_PROMOTION if now.record:
-                actions.promote(now.record.leading)
+                control.promote(now.record.leading)
             case Step.FINISH_PROMOTION:
-                actions.finish_promotion()
+                control.finish_promotion()
             case Step.STOP_UNAUTHORISED:
-                actions.stop_unauthorised()
+                control.stop_unauthorised()
             case Step.DROP_PARTIAL_RECORD:
-                actions.drop_partial_record(now.me.lsn, "it keeps rereading a long partial WAL record")
-            case Step.ADMIT_CLIENTS if now.me.leads is not None:
+                control.drop_partial_record(now.me.lsn, "it keeps rereading a long partial WAL record")
+            case Step.ADMIT_CLIENTS if now.me.primary_in_epoch is not None:
                 log.info("decision let clients in: %d standbys have acknowledged", now.me.confirming)
-                actions.admission.publish(now.me.leads, is_open=True)
+                control.admission.publish(now.me.primary_in_epoch, is_open=True)
             case Step.ADMIT_CLIENTS if now.me.following is not None:
                 log.info("decision let clients in: streaming in epoch %s", now.me.following)
-                actions.admission.publish(now.me.following, is_open=True)
+                control.admission.publish(now.me.following, is_open=True)
             case Step.RENEW_LOGIN:
                 log.info("the walreceiver reconnects as another role for a password rotation")
-                actions.upstream.reconnect_with_current_role()
+                control.upstream.reconnect_with_current_role()
             case Step.RECEIVE_WAL:
-                actions.upstream.receive_during_replay()
+                control.upstream.receive_during_replay()
             case Step.DETACH:
-                actions.detach()
+                control.detach()
             case Step.RELEASE_RESERVE:
                 # The rest stays allocated, so that the agent can still record its votes.
                 instance.volume.reserve.spend()
-                actions.sampler.measure_free_space()
+                control.sampler.measure_free_space()
             case Step.EXIT:
                 self.is_finished = True
         return DONE
@@ -231,14 +231,14 @@ class Executor:
         code = instance.server.forget()
         level = self._crashes.level(time.monotonic())
         log.log(level, "decision report crash: postgres exited unexpectedly with code %s", code)
-        instance.actions.ended()
+        instance.control.ended()
         instance.once.last = f"PostgreSQL exited unexpectedly with code {code}"
-        instance.actions.sampler.idle("stopped", instance.once.last)
+        instance.control.sampler.idle("stopped", instance.once.last)
         at, is_full = time.monotonic(), instance.volume.release_reserve_if_full()
         failed_starts = 0 if at - self._started_at > STABLE_S else self.exits.failed_starts + 1
         was_recloned = self.exits.was_recloned and failed_starts > 0
         self.exits = Exits(failed_starts, was_recloned, is_full, at + restart_in_s(failed_starts))
-        instance.actions.sampler.measure_free_space()
+        instance.control.sampler.measure_free_space()
 
     def _log_start(self, how: Bootstrap | Resume | StartStandby, now: Snapshot) -> None:
         data = self._instance.volume.inspect()
@@ -248,7 +248,7 @@ class Executor:
 
     def _start(self, how: Bootstrap | Resume | StartStandby) -> None:
         instance = self._instance
-        instance.actions.start(how)
+        instance.control.start(how)
         instance.once.last, self._started_at = "", time.monotonic()
 
     def _initialize(self, now: Snapshot) -> Reply | None:
@@ -262,7 +262,7 @@ class Executor:
                 log.warning("stopped creating the first data: %s", error)
                 self._failures[Bootstrap].reset()
                 return None
-            restoring = instance.actions.restoring
+            restoring = instance.control.restoring
             what = "the restore" if restoring and restoring.target else "initdb"
             retrying = f"{what} failed, retrying in {timeouts.RESTORE_AGAIN_S:.0f} s"
             self._failures[Bootstrap].report(retrying, failed(error))
@@ -274,10 +274,10 @@ class Executor:
     def _create_data(self, now: Snapshot) -> None:
         instance, members = self._instance, len(now.wanted.members)
         with instance.voter.locked():
-            instance.actions.next_members = members
+            instance.control.next_members = members
             instance.voter.persist(replace(GENESIS, sizes=((members, GENESIS.leading),)))
         self._log_start(Bootstrap(), now)
-        instance.actions.create_data()
+        instance.control.create_data()
         with instance.voter.locked():
             # Complete data can vote. After a vote or `ha restore`, the loop decides, as it would after a crash here.
             record = instance.voter.record
@@ -291,7 +291,7 @@ class Executor:
             # Mark the data as unusable first: data that lost its vote record must never vote, even if the clone fails.
             instance.volume.note(rewinding=True)
             instance.voter.persist(action.record)
-        facts = instance.actions.facts() if now.is_standby else Facts(whole=False)
+        facts = instance.control.facts() if now.is_standby else Facts(has_complete_data=False)
         instance.rejoin.follow(action.ordinal, now.everyone, facts, lacks_wal=action.lacks_wal)
 
     def _fetch(self, name: str, now: Snapshot) -> None:
@@ -305,7 +305,7 @@ class Executor:
                 instance.peers.fetch_status(source, TIMEOUT_S), now.me
             )
 
-        instance.actions.upstream.fetch_from(source, is_same_history)
+        instance.control.upstream.fetch_from(source, is_same_history)
 
     def _restore(self, request: RestoreStep) -> str | None:
         """Run one step of `ha restore`. Return an error message or None."""
@@ -340,16 +340,16 @@ class Executor:
     def _disown(self, why: str, now: Snapshot) -> None:
         instance = self._instance
         log.warning("decision clone: %s", why)
-        instance.actions.stop(why, immediate=True)
+        instance.control.stop(why, immediate=True)
         instance.rejoin.planned = None
         primary = primary_of(now.known)
         assert primary is not None
         # Judge the data now: the clone that follows no longer has its vote record.
-        copy = other_copy(primary, now.me.memory, instance.volume)
+        copy = other_copy(primary, now.me.vote_record, instance.volume)
         if is_other_lineage(now.me, primary):
             copy = NoKnownCopy(why)
         if isinstance(copy, NoKnownCopy):
-            instance.volume.drop_data(copy, instance.actions.beat)
+            instance.volume.drop_data(copy, instance.control.beat)
         instance.volume.disown()
         instance.failovers.forget()
         instance.voter.load(empty=False)
@@ -358,7 +358,7 @@ class Executor:
         instance = self._instance
         if now.me.streaming and not action.is_requested:
             # That status is older than the primary's failure, which may have left a long partial record.
-            me = instance.actions.sampler.query_status()
+            me = instance.control.sampler.query_status()
             if me is not None and rereads_partial_record(me, now.observation):
                 return None
         if action.forced is not None:
@@ -388,7 +388,9 @@ class Executor:
         if not (cause is Cause.TERMINATION and now.last(cause).failures and result.epoch is None):
             log.info("switchover %s: %s", cause.value, result.why)
         # A scaling switchover that has not stopped PostgreSQL has cost nothing, so the next one need not wait.
-        return None if resize and instance.voter.leads == now.me.leads else _reply(result)
+        return (
+            None if resize and instance.voter.primary_in_epoch == now.me.primary_in_epoch else _reply(result)
+        )
 
 
 def _role(how: Bootstrap | Resume | StartStandby) -> str:

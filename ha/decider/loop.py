@@ -84,7 +84,7 @@ class Decider:
     def _decide_and_act(self) -> Action:
         instance = self._instance
         instance.peers.extend(
-            len(instance.wanted().members), instance.voter.record, instance.actions.status().lsn
+            len(instance.wanted().members), instance.voter.record, instance.control.status().lsn
         )
         evidence = self._observer.gather()
         # The vote lock keeps the vote handler and the long operation from changing what the snapshot describes.
@@ -104,7 +104,7 @@ class Decider:
 
     def _publish(self, now: Snapshot) -> None:
         """Pass on what follows from the snapshot, for the instance's status and for its other threads."""
-        instance, actions, me = self._instance, self._instance.actions, now.me
+        instance, control, me = self._instance, self._instance.control, now.me
         if not now.operation:
             instance.cancelled = None
         if now.is_terminating or now.evidence.is_postmaster_paused or not is_steady(me):
@@ -113,19 +113,19 @@ class Decider:
             now.at - now.held_s(writes_wait) + CANDIDACY_S if writes_wait(now) else 0.0
         )
         if now.postgres is State.STOPPED and not (now.state.replaces_data or now.is_held_for_upgrade):
-            actions.sampler.idle("stopped" if now.local_data.present else "empty", instance.once.last)
+            control.sampler.idle("stopped" if now.local_data.present else "empty", instance.once.last)
         if primary := primary_of({**now.known, me.name: me}):
-            actions.next_members = primary.resizing_to or primary.started_with
+            control.next_members = primary.resizing_to or primary.started_with
         if now.observation.state is PrimaryState.HEALTHY:
             instance.phases.forget()
-        if me.leads is not None and me.confirming >= now.quorum.sync_standbys:
-            instance.phases.complete(me.leads)
+        if me.primary_in_epoch is not None and me.confirming >= now.quorum.sync_standbys:
+            instance.phases.complete(me.primary_in_epoch)
         if now.scaling.why and now.scaling != instance.scaling:
             log.info("%d voting instances are configured: %s", len(now.wanted.members), now.scaling.why)
         if now.record and len(now.wanted.members) == 1 < now.quorum.members:
             # The scaling plan says this only on a primary, and the last instance of a cluster is none.
             self._shrunk.say(why_not_one(now.quorum.members))
         note = describe(step) if (step := repair_step(now)) else ""
-        if note and note != actions.repair_note:
+        if note and note != control.repair_note:
             log.warning("this instance has corrupt pages; %s", note)
-        instance.scaling, actions.repair_note = now.scaling, note
+        instance.scaling, control.repair_note = now.scaling, note

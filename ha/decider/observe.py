@@ -38,8 +38,8 @@ def current_state(instance: Instance) -> State:
     return postgres_state(
         voter.record,
         is_running=instance.server.running,
-        as_primary=instance.actions.primary,
-        leads=voter.leads,
+        as_primary=instance.control.primary,
+        primary_in_epoch=voter.primary_in_epoch,
         following=voter.following,
     )
 
@@ -53,24 +53,27 @@ class Observer:
 
     def gather(self) -> Evidence:
         """Read the facts that can take long. Call this without the vote lock, so that they delay no vote."""
-        instance, me = self._instance, self._instance.actions.status()
-        role = "primary" if instance.actions.primary else "standby"
+        instance, me = self._instance, self._instance.control.status()
+        role = "primary" if instance.control.primary else "standby"
         attempts = instance.repair_attempts.count(role, time.time()) if instance.checksum_scan.corrupt else 0
         if role == "primary":
             return Evidence(is_postmaster_paused=instance.server.paused, repair_attempts=attempts)
         if not instance.server.running:
             return Evidence(primary_members=self._primary_members())
-        state, is_behind = instance.watcher.observation.state, not (me.settled or me.streaming or me.paused)
+        state, is_behind = (
+            instance.watcher.observation.state,
+            not (me.has_replayed_all_wal or me.streaming or me.paused),
+        )
         is_stalled = state is PrimaryState.NO_PROGRESS
         return Evidence(
             has_walreceiver=state in (PrimaryState.GONE, PrimaryState.SILENT) and bool(receivers()),
-            awaits_wal=me.role == "starting" and not instance.actions.sampler.is_silent and awaits_wal(),
+            awaits_wal=me.role == "starting" and not instance.control.sampler.is_silent and awaits_wal(),
             replay_waits_for_disk=is_behind and waits_for_disk(startup_process()),
             has_quick_disk=is_stalled
             and instance.write_check.is_quick
             and not any(map(waits_for_disk, receivers())),
-            has_lower_limits=me.paused and instance.actions.has_lower_limits_than_primary(),
-            next_segment=segment_of(me.lsn) if me.settled else awaited_segment(),
+            has_lower_limits=me.paused and instance.control.has_lower_limits_than_primary(),
+            next_segment=segment_of(me.lsn) if me.has_replayed_all_wal else awaited_segment(),
             oldest_segment=None if me.streaming else self._oldest_segment(),
             repair_attempts=attempts,
         )
@@ -92,7 +95,7 @@ class Observer:
         before = self._before
         if not before or not before.followed or before.held_s(last_wal_received) < timeouts.MISSING_WAL_S:
             return None
-        if before.followed.leads == before.resync_blocked:
+        if before.followed.primary_in_epoch == before.resync_blocked:
             return None
         try:
             return oldest_segment(before.settings, before.settings.member(before.followed.name))
@@ -102,7 +105,7 @@ class Observer:
 
     def snapshot(self, evidence: Evidence, request: Request | None) -> Snapshot:
         """Return the snapshot. The caller holds the vote lock, so that it stays valid until the action has begun."""
-        instance, actions, before = self._instance, self._instance.actions, self._before
+        instance, control, before = self._instance, self._instance.control, self._before
         # Read the operation first: once it has ended, everything that it has changed is visible.
         operation, postgres = self._executor.operation, current_state(instance)
         me, known, quorum = instance.status(), instance.peers.voter_statuses(), instance.voter.quorum
@@ -121,31 +124,33 @@ class Observer:
             voters=instance.of_voters(known),
             known=known,
             everyone=instance.peers.all_statuses(),
-            unreached=instance.peers.names_at(instance.feed.unreached() if me.leads is not None else ()),
+            unreached=instance.peers.names_at(
+                instance.feed.unreached() if me.primary_in_epoch is not None else ()
+            ),
             observation=instance.watcher.observation,
             evidence=evidence,
-            logins=actions.login_check.logins,
+            logins=control.login_check.logins,
             scaling=instance.scaling_plan(me),
             exits=self._executor.exits,
             attempts=dict(self._executor.attempts),
-            other_election_s=instance.back_off.left_s(me.memory, known) if me.in_recovery else -math.inf,
+            other_election_s=instance.back_off.left_s(me.vote_record, known) if me.in_recovery else -math.inf,
             resync_blocked=instance.rejoin.blocked_epoch,
             received=(NEVER, 0) if me.following is None else max(received, (me.following, me.received)),
             streamed=me.following if me.streaming and me.receiving_from else streamed,
-            acknowledged=me.leads if me.confirming >= quorum.sync_standbys else acknowledged,
+            acknowledged=me.primary_in_epoch if me.confirming >= quorum.sync_standbys else acknowledged,
             is_terminating=instance.ending.is_set(),
             has_exited=instance.server.has_exited,
-            local_data=LocalData(present=not instance.volume.empty, damaged=not me.whole),
+            local_data=LocalData(present=not instance.volume.empty, damaged=not me.has_complete_data),
             is_resync_planned=instance.rejoin.planned is not None,
             is_held_for_restore=instance.in_place_restore.holds,
             is_cancelled=instance.cancelled is not None,
             is_held_for_upgrade=self._executor.upgrade.holds_data,
             upgraded_in=self._executor.upgrade.upgraded_in,
-            is_resuming=actions.resuming,
-            is_silent=actions.sampler.is_silent,
-            admits_clients=actions.admission.is_open,
-            has_outdated_login=actions.upstream.has_outdated_role,
-            receives_in_agent=actions.upstream.in_agent,
+            is_resuming=control.resuming,
+            is_silent=control.sampler.is_silent,
+            admits_clients=control.admission.is_open,
+            has_outdated_login=control.upstream.has_outdated_role,
+            receives_in_agent=control.upstream.in_agent,
             site=self._site.view(me) if self._site else None,
         )
         self._before = now = with_durations(now, before)

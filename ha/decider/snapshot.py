@@ -158,13 +158,13 @@ class Snapshot:
     @property
     def record(self) -> Record | None:
         """The vote record, or None if it is lost."""
-        return self.me.memory if isinstance(self.me.memory, Record) else None
+        return self.me.vote_record if isinstance(self.me.vote_record, Record) else None
 
     @cached_property
     def followed(self) -> NodeStatus | None:
         """The newest primary, if this standby follows it."""
         primary = primary_of(self.known)
-        return primary if primary and primary.leads == self.me.following else None
+        return primary if primary and primary.primary_in_epoch == self.me.following else None
 
     def peers(self, answers: Answers) -> list[Peer]:
         """Return the instances that have answered, as input for the rules of the vote."""

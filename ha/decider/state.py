@@ -85,13 +85,18 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
 
 
 def postgres_state(
-    record: Memory, *, is_running: bool, as_primary: bool, leads: Epoch | None, following: Epoch | None
+    record: Memory,
+    *,
+    is_running: bool,
+    as_primary: bool,
+    primary_in_epoch: Epoch | None,
+    following: Epoch | None,
 ) -> State:
     """Return the state of the local PostgreSQL, whether or not a long operation runs."""
     if not is_running:
         return State.STOPPED
     if as_primary:
-        return State.PROMOTING if leads is None else State.PRIMARY
+        return State.PROMOTING if primary_in_epoch is None else State.PRIMARY
     if isinstance(record, Record) and record.asking is not None:
         return State.CANDIDATE
     return State.DETACHED if following is None else State.FOLLOWING

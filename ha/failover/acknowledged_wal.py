@@ -31,9 +31,13 @@ def next_acknowledged(
     """Return what to record, given the last record and the current statuses."""
     everyone = {**others, me.name: me}
     primary = primary_of(everyone)
-    if primary is None or primary.leads not in (me.leads, me.following) or not me.whole:
+    if (
+        primary is None
+        or primary.primary_in_epoch not in (me.primary_in_epoch, me.following)
+        or not me.has_complete_data
+    ):
         return known
-    history, needed = _history(primary.memory), standbys_needed(primary, sync_standbys=0)
+    history, needed = _history(primary.vote_record), standbys_needed(primary, sync_standbys=0)
     if not history or not needed:
         return known
     term = history[-1]
@@ -44,7 +48,11 @@ def next_acknowledged(
     replayed = {
         one.name: one.lsn
         for one in everyone.values()
-        if one and one.following == primary.leads and one.streaming and not one.note and not one.damage
+        if one
+        and one.following == primary.primary_in_epoch
+        and one.streaming
+        and not one.note
+        and not one.damage
     }
     voting = [lsn for name, lsn in replayed.items() if settings.member(name).ordinal < primary.started_with]
     if len(voting) < needed or (me is not primary and me.name not in replayed):
@@ -56,7 +64,7 @@ def next_acknowledged(
 
 
 def _contains(primary: NodeStatus, known: Acknowledged) -> bool:
-    history = _history(primary.memory)
+    history = _history(primary.vote_record)
     # A primary that does not answer its agent's queries reports the LSN 0.
     ends = [*(term.after for term in history[1:]), primary.lsn or known.lsn]
     return any(
@@ -75,8 +83,8 @@ def why_not_on(
         return f"it has another system identifier than {primary.name}"
     if known and (known.is_missing or not _contains(primary, known)):
         return f"its WAL was acknowledged up to {show_lsn(known.lsn)}, and {primary.name} lacks some of that"
-    unlocked = primary.memory.unlocked if isinstance(primary.memory, Record) else NEVER
-    shared = {term[:2] for term in _history(memory)} & {term[:2] for term in _history(primary.memory)}
+    unlocked = primary.vote_record.unlocked if isinstance(primary.vote_record, Record) else NEVER
+    shared = {term[:2] for term in _history(memory)} & {term[:2] for term in _history(primary.vote_record)}
     # With a lost vote record, only `known` shows that the data has followed a primary since then.
     followed = max([NEVER, *(epoch for epoch, _ in shared), known.epoch if known else NEVER])
     if followed < unlocked:
@@ -86,7 +94,7 @@ def why_not_on(
 
 def is_other_lineage(me: NodeStatus, primary: NodeStatus) -> bool:
     """Return whether a restore may lie between the two. It keeps the system identifier, and begins at epoch 0 again."""
-    lineages = {one.memory.lineage for one in (me, primary) if isinstance(one.memory, Record)}
+    lineages = {one.vote_record.lineage for one in (me, primary) if isinstance(one.vote_record, Record)}
     return len(lineages - {""}) > 1 and not 0 < me.major < primary.major
 
 

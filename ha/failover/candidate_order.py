@@ -27,7 +27,10 @@ def rank(quorum: Quorum, me: NodeStatus, others: Sequence[NodeStatus]) -> int:
     A candidate must be able to win. Then one with quicker logins is better, then one without replay lag, then one that
     would not soon switch over for corrupt pages or for space, then one with more WAL, and then the lower ordinal.
     """
-    voters = [me, *(one for one in others if one.in_recovery and one.whole and _is_voting(quorum, one))]
+    voters = [
+        me,
+        *(one for one in others if one.in_recovery and one.has_complete_data and _is_voting(quorum, one)),
+    ]
     ends = {one.name: _wal_end(one) for one in voters}
     # The status of a standby that still streams is behind the times. Otherwise each of two would rank itself first.
     ends |= {one.name: max(ends[one.name], ends[me.name]) for one in voters if one.streaming}
@@ -45,22 +48,24 @@ def rank(quorum: Quorum, me: NodeStatus, others: Sequence[NodeStatus]) -> int:
 
 def _is_voting(quorum: Quorum, one: NodeStatus) -> bool:
     theirs = replace(quorum, ordinal=Member(one.name).ordinal)
-    return isinstance(one.memory, Record) and proposed(theirs, one.memory) is not None
+    return isinstance(one.vote_record, Record) and proposed(theirs, one.vote_record) is not None
 
 
 def _has_won(one: NodeStatus, me: NodeStatus) -> bool:
     """Return whether a standby has had its turn. The wait for its promotion has a limit of its own."""
-    assert isinstance(one.memory, Record)
-    assert isinstance(me.memory, Record)
-    return is_being_promoted(one) and one.memory.leading > me.memory.floor
+    assert isinstance(one.vote_record, Record)
+    assert isinstance(me.vote_record, Record)
+    return is_being_promoted(one) and one.vote_record.leading > me.vote_record.floor
 
 
 def _wal_end(one: NodeStatus) -> Position:
     """Return where a standby's WAL ends. Unlike the replay LSN, that is final as soon as streaming has ended."""
-    assert isinstance(one.memory, Record)
-    return Position(position(one.memory, one.lsn).epoch, max(one.lsn, one.received))
+    assert isinstance(one.vote_record, Record)
+    return Position(position(one.vote_record, one.lsn).epoch, max(one.lsn, one.received))
 
 
 def _lags(one: NodeStatus) -> bool:
     """Return whether a standby has much WAL to replay. After a restart, the amount is not known."""
-    return not one.settled and (one.paused or not 0 <= one.received - one.lsn <= SMALL_BACKLOG_BYTES)
+    return not one.has_replayed_all_wal and (
+        one.paused or not 0 <= one.received - one.lsn <= SMALL_BACKLOG_BYTES
+    )

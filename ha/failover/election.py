@@ -70,11 +70,11 @@ class Campaign:
     """Runs the elections in which this instance is the candidate. Only the decider calls it."""
 
     def __init__(
-        self, settings: Settings, voter: Voter, actions: ServerControl, peers: Peers, phases: Phases
+        self, settings: Settings, voter: Voter, control: ServerControl, peers: Peers, phases: Phases
     ) -> None:
         self._settings = settings
         self._voter = voter
-        self._actions = actions
+        self._control = control
         self._peers = peers
         self._phases = phases
         self._failpoints = settings.failpoints
@@ -94,7 +94,7 @@ class Campaign:
         the number of votes that suffices for `ha unlock`. members: the new number of voting instances, if the
         election changes it. without: the instances whose WAL the operator gives up; their votes are not requested.
         """
-        if forced is None and is_disqualified(damage := self._actions.damage, self._peers.voter_statuses()):
+        if forced is None and is_disqualified(damage := self._control.damage, self._peers.voter_statuses()):
             return ElectionResult(None, f"this instance cannot open its databases: {damage}")
         return self._win(why, seen, handoff, forced, members, without)
 
@@ -112,8 +112,8 @@ class Campaign:
             )
             # This test failpoint delays the promotion only after the win is recorded. Other instances then see the win,
             # and hold back their own elections for longer than the delay lasts.
-            self._failpoints.hold("hold-before-promote", self._actions.beat)
-            self._actions.promote(epoch)
+            self._failpoints.hold("hold-before-promote", self._control.beat)
+            self._control.promote(epoch)
             return ElectionResult(epoch, f"promoted as primary of {epoch}")
 
     def _with_new_lineage(self, record: Record) -> Record:
@@ -142,21 +142,21 @@ class Campaign:
             with self._voter.locked():
                 if last is not None and (promised := promised_since(self._voter.record, last)):
                     return ElectionResult(None, promised)
-                if self._actions.resuming:
+                if self._control.resuming:
                     return ElectionResult(None, "this instance has won already, and is about to be promoted")
                 # On promotion PostgreSQL would write an unreached timeline into the history of its new one.
-                if why_not := self._actions.stop_if_timeline_unreached():
+                if why_not := self._control.stop_if_timeline_unreached():
                     return ElectionResult(None, f"this instance must restart first: {why_not}")
                 # Record the candidacy without querying PostgreSQL first. The sooner other instances see the candidacy,
                 # the less likely they are to start competing elections.
                 bound = start_election(
-                    self._voter.quorum, self._voter.record, self._actions.last_facts(), seen, sizes, members
+                    self._voter.quorum, self._voter.record, self._control.last_facts(), seen, sizes, members
                 )
                 if not isinstance(bound, Bound):
                     return ElectionResult(None, bound.why)
                 self._voter.persist(bound.record)
-                self._actions.announce()
-                self._actions.detach()
+                self._control.announce()
+                self._control.detach()
             self._phases.stamp("stood")
             last = epoch = bound.record.promise
             log.info("decision stand with %s: %s", epoch, why)
@@ -180,7 +180,7 @@ class Campaign:
 
         A cached LSN is safe here: an older LSN gives more voters, never fewer.
         """
-        return self._settings.resized(max(sizes_that_count(record, self._actions.status().lsn))).peers
+        return self._settings.resized(max(sizes_that_count(record, self._control.status().lsn))).peers
 
     def _collect_votes(
         self, pending: VoteRequests, voters: tuple[Member, ...], began: float
@@ -191,7 +191,7 @@ class Campaign:
         # The candidate reads its own position while the voters work on theirs.
         verdict = self._count(pending)
         while True:
-            self._actions.beat()
+            self._control.beat()
             done, _ = wait(pending.futures, timeout=RETRY_S, return_when=FIRST_COMPLETED)
             # Count only when something may have changed, because counting holds the vote lock.
             if (
@@ -213,7 +213,7 @@ class Campaign:
         if step is Next.AGAIN and pending.request.handoff is None and pending.forced is None:
             return Next.GIVE_UP if is_election_under_way(statuses.values(), pending.request.epoch) else step
         if step is Next.GIVE_UP and not (verdict.lost or verdict.behind) and candidate_s < ROUND_S:
-            able = sum(one.in_recovery and one.whole for one in statuses.values() if one)
+            able = sum(one.in_recovery and one.has_complete_data for one in statuses.values() if one)
             return Next.WAIT if able + 1 >= self._voter.quorum.needed else step
         return step
 
@@ -236,10 +236,10 @@ class Campaign:
     def _count(self, pending: VoteRequests) -> Verdict:
         with self._voter.locked():
             # Without an upstream and with all WAL replayed, the position is final (failover.md, rule 4).
-            if pending.own.receiving or not (pending.own.replayed and self._actions.standby):
-                pending.own = self._actions.facts()
+            if pending.own.receiving or not (pending.own.replayed and self._control.standby):
+                pending.own = self._control.facts()
             if pending.own.receiving:
-                self._actions.detach()
+                self._control.detach()
             if self._failpoints.on("gate-open"):
                 return Verdict(True, "failpoint gate-open: the vote is bypassed")
             answers = {ordinal: self._as_counted(ordinal, one) for ordinal, one in pending.answers.items()}
@@ -296,10 +296,10 @@ class VoteRequests:
 class VoteHandler:
     """Answers vote requests in the HTTP server's threads: decides, records the vote, stops receiving WAL, replies."""
 
-    def __init__(self, settings: Settings, voter: Voter, actions: ServerControl, peers: Peers) -> None:
+    def __init__(self, settings: Settings, voter: Voter, control: ServerControl, peers: Peers) -> None:
         self._settings = settings
         self._voter = voter
-        self._actions = actions
+        self._control = control
         self._peers = peers
         self._voted, self._voted_at = NEVER, 0.0
         self._once = LogOnce(log)
@@ -322,7 +322,7 @@ class VoteHandler:
 
     def _vote(self, request: Request, statuses: Mapping[Epoch, NodeStatus | None]) -> Answer:
         """Decide on the vote under the vote lock. statuses: the candidate's status for each epoch in `_depends_on`."""
-        voter, actions = self._voter, self._actions
+        voter, control = self._voter, self._control
         if not statuses.keys() >= self._depends_on(request):
             return Silent("this vote now depends on the status of another candidate")
         held = self._recent_rival(request.epoch)
@@ -337,9 +337,9 @@ class VoteHandler:
             self._voted, self._voted_at = request.epoch, time.monotonic()
         if Act.STOP_PRIMARY in decided.acts:
             log.warning("this instance is primary and votes for epoch %s: immediate stop", request.epoch)
-            actions.stop(f"it voted for epoch {request.epoch}", immediate=True)
-        actions.detach()
-        return answer(voter.voting_record, actions.facts(), request.epoch)
+            control.stop(f"it voted for epoch {request.epoch}", immediate=True)
+        control.detach()
+        return answer(voter.voting_record, control.facts(), request.epoch)
 
     def _depends_on(self, request: Request) -> set[Epoch]:
         """Return the epochs whose candidates must be queried before this vote.
@@ -352,7 +352,7 @@ class VoteHandler:
         return ({held} if held is not None else set()) | ({request.epoch} if stops else set())
 
     def _consider(self, request: Request, voted_for: Epoch | None) -> Bound | Refused | Silent:
-        facts = replace(self._actions.last_facts(), voted_for=voted_for)
+        facts = replace(self._control.last_facts(), voted_for=voted_for)
         return consider(self._voter.quorum, self._voter.record, facts, request)
 
     def _recent_rival(self, requested: Epoch) -> Epoch | None:

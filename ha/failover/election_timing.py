@@ -111,7 +111,7 @@ def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: i
         return PrimaryState.GONE
     if answer.handing_over:
         return PrimaryState.SWITCHOVER
-    if answer.role != "primary" or answer.leads != followed:
+    if answer.role != "primary" or answer.primary_in_epoch != followed:
         return PrimaryState.DOWN
     needed = standbys_needed(answer, sync_standbys)
     return PrimaryState.HEALTHY if progressing_standbys(answer) >= needed else PrimaryState.NO_PROGRESS
@@ -167,7 +167,7 @@ def would_lose(quorum: Quorum, followed: Epoch | None, peers: Mapping[str, NodeS
     of `ha unlock`, or depose that command's primary while its standbys are still being cloned.
     """
     heard = [peer for peer in peers.values() if peer is not None and peer.can_vote]
-    assured = [peer.assured for peer in heard if peer.assured is not None]
+    assured = [peer.progressing_epoch for peer in heard if peer.progressing_epoch is not None]
     return len(heard) + 1 < quorum.needed or any(followed is None or epoch >= followed for epoch in assured)
 
 
@@ -176,7 +176,7 @@ def is_disqualified(damage: str, peers: Mapping[str, NodeStatus | None]) -> bool
 
     If all instances are damaged, any may be a candidate: it may still be able to serve its undamaged databases.
     """
-    others = [peer for peer in peers.values() if peer and peer.whole]
+    others = [peer for peer in peers.values() if peer and peer.has_complete_data]
     return bool(damage) and not (others and all(peer.damage for peer in others))
 
 
@@ -205,10 +205,14 @@ def is_upgrade_under_way(peers: Mapping[str, NodeStatus | None]) -> bool:
 
 def is_being_promoted(peer: NodeStatus | None) -> bool:
     """Return whether a peer is about to become primary: it has won, is running, and has voted for nothing newer."""
-    if peer is None or not isinstance(peer.memory, Record) or peer.promotion_error:
+    if peer is None or not isinstance(peer.vote_record, Record) or peer.promotion_error:
         return False
     runs = peer.role in ("standby", "primary")
-    return runs and peer.leads is None and peer.memory.promise == peer.memory.leading != NEVER
+    return (
+        runs
+        and peer.primary_in_epoch is None
+        and peer.vote_record.promise == peer.vote_record.leading != NEVER
+    )
 
 
 def open_candidacies(memory: Memory, peers: Mapping[str, NodeStatus | None]) -> frozenset[Epoch]:
@@ -219,7 +223,9 @@ def open_candidacies(memory: Memory, peers: Mapping[str, NodeStatus | None]) -> 
     """
     if not isinstance(memory, Record):
         return frozenset()
-    records = [(peer, peer.memory) for peer in peers.values() if peer and isinstance(peer.memory, Record)]
+    records = [
+        (peer, peer.vote_record) for peer in peers.values() if peer and isinstance(peer.vote_record, Record)
+    ]
     asking = {record.asking for _, record in records if record.asking is not None}
     won = {record.leading for peer, record in records if is_being_promoted(peer)}
     newer = {epoch for epoch in won if epoch > memory.floor}
@@ -238,7 +244,11 @@ class ElectionBackOff:
         """Return for how many more seconds this instance should not start an election; negative once that is over."""
         now = self._clock()
         self._since = {epoch: self._since.get(epoch, now) for epoch in open_candidacies(memory, peers)}
-        won = {p.memory.leading for p in peers.values() if p is not None and isinstance(p.memory, Record)}
+        won = {
+            p.vote_record.leading
+            for p in peers.values()
+            if p is not None and isinstance(p.vote_record, Record)
+        }
         return max(
             (at + (PROMOTING_S if e in won else CANDIDACY_S) - now for e, at in self._since.items()),
             default=-math.inf,
@@ -270,7 +280,7 @@ def sticks_to(held: Epoch, status: NodeStatus | None, voted_s: float) -> bool:
     A candidate with a higher epoch could win as well, and would depose the first winner during its promotion. This
     refuses more votes than safety requires, but only for a bounded time. voted_s: the time since the vote for `held`.
     """
-    state = EpochState.UNKNOWN if status is None else epoch_state(status.memory, held)
+    state = EpochState.UNKNOWN if status is None else epoch_state(status.vote_record, held)
     if state is EpochState.CLOSED or (state is EpochState.LED and not is_being_promoted(status)):
         return False
     return voted_s < (STICKY_S if state is EpochState.LED else ELECTING_S)
@@ -281,15 +291,15 @@ def has_withdrawn(candidate: NodeStatus | None, epoch: Epoch) -> bool:
 
     The candidate may have started to follow this very primary while its vote request was waiting here.
     """
-    return candidate is not None and epoch_state(candidate.memory, epoch) is EpochState.CLOSED
+    return candidate is not None and epoch_state(candidate.vote_record, epoch) is EpochState.CLOSED
 
 
 def is_election_under_way(answers: Iterable[NodeStatus | None], epoch: Epoch) -> bool:
     """Return whether an instance is a candidate for, or the winner of, an epoch newer than `epoch`."""
     return any(
-        max(answer.memory.asking or NEVER, answer.memory.leading or NEVER) > epoch
+        max(answer.vote_record.asking or NEVER, answer.vote_record.leading or NEVER) > epoch
         for answer in answers
-        if answer is not None and isinstance(answer.memory, Record) and not answer.promotion_error
+        if answer is not None and isinstance(answer.vote_record, Record) and not answer.promotion_error
     )
 
 
@@ -298,5 +308,8 @@ def next_step(
 ) -> NextAction:
     """Return the next action. With `election_due`, ignore the followed primary's claim that it is primary."""
     if election_due:
-        peers = [replace(peer, leads=None) if peer.leads == facts.following else peer for peer in peers]
+        peers = [
+            replace(peer, primary_in_epoch=None) if peer.primary_in_epoch == facts.following else peer
+            for peer in peers
+        ]
     return next_action(quorum, memory, facts, peers, election_due=election_due)

@@ -52,7 +52,7 @@ class Watcher:
         return PrimaryObservation(self._state, _until(counted, time.monotonic())[0])
 
     @property
-    def assured(self) -> Epoch | None:
+    def progressing_epoch(self) -> Epoch | None:
         """The epoch of the primary that has just reported progress, while this standby streams from it."""
         epoch, at = self._assured or (None, 0.0)
         return epoch if time.monotonic() - at <= ASSURED_S and self._receives() else None

@@ -41,8 +41,11 @@ class Fencing:
         stalled disk blocks the write of the vote record. So a background task calls this without the lock.
         """
         instance = self._instance
-        leads, newest = instance.voter.leads, primary_of(instance.of_voters(instance.peers.voter_statuses()))
-        is_deposed = leads is not None and newest is not None and (newest.leads or NEVER) > leads
-        if self._deposed.update(is_deposed and instance.actions.primary) >= DEPOSED_S:
+        leads, newest = (
+            instance.voter.primary_in_epoch,
+            primary_of(instance.of_voters(instance.peers.voter_statuses())),
+        )
+        is_deposed = leads is not None and newest is not None and (newest.primary_in_epoch or NEVER) > leads
+        if self._deposed.update(is_deposed and instance.control.primary) >= DEPOSED_S:
             log.warning("decision step down: there is a newer primary, and this agent is blocked; SIGKILL")
             instance.server.kill()

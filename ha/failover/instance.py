@@ -61,7 +61,7 @@ class Instance:
         settings: Settings,
         server: type[Server] = Server,
         peers: type[Peers] = Peers,
-        actions: type[ServerControl] = ServerControl,
+        control: type[ServerControl] = ServerControl,
     ) -> None:
         self.settings = settings
         self.heartbeat = Heartbeat()
@@ -93,7 +93,7 @@ class Instance:
         self.watcher = Watcher(
             settings.sync_standbys, self._followed, self._receives, self._on_primary_unhealthy
         )
-        self.actions = actions(
+        self.control = control(
             settings,
             self.voter,
             self.phases,
@@ -106,25 +106,25 @@ class Instance:
         derived = DerivedParameters(
             lambda: self.declared.now.sizing, self.volume.pgdata, is_reader=settings.self_member.is_reader
         )
-        self.actions.admission.additions = lambda: Additions(derived.now(), self.declared.now.pg_hba)
+        self.control.admission.additions = lambda: Additions(derived.now(), self.declared.now.pg_hba)
         self.feed = StatusFeed(self.status)
-        self.actions.announce = self.feed.publish
-        self.pace = self.actions.pace
+        self.control.announce = self.feed.publish
+        self.pace = self.control.pace
         self.pace.wakes(self.wake)
         self.server.exited = self._on_postgres_exit
         # In a major upgrade, a read replica without the shutdown checkpoint would have to be cloned.
-        self.server.lagging = lambda: () if self.upgrading_until else self.actions.prober.lagging
+        self.server.lagging = lambda: () if self.upgrading_until else self.control.prober.lagging
         self.peers = peers(settings, self.watcher.observe, self.wake.set, self.pace)
         self.installation = InstallationState(settings, self.peers.all_statuses)
-        self.installation.is_deposed = lambda: self.actions.is_barred()
+        self.installation.is_deposed = lambda: self.control.is_barred()
         self.server.overrides = self.installation.server_parameters
         self.databases.copies.owner = lambda: self.installation.active_id
         self.checksum_scan = ChecksumScan(self.volume, self.server, self._answers_queries)
         self.reachability = Reachability()
         self.write_check = WriteCheck(settings.volume)
-        self.actions.sampler.measure = self.volume.disk_space
+        self.control.sampler.measure = self.volume.disk_space
         if settings.backup.on:
-            self.actions.restoring = Restoring(
+            self.control.restoring = Restoring(
                 settings, self.volume, self.heartbeat.beat, self.why_cancelled, installation=self.installation
             )
         self.backups = Backups(
@@ -132,31 +132,31 @@ class Instance:
             self.voter,
             self.server,
             self.peers.voter_statuses,
-            self.actions.status,
+            self.control.status,
             self.installation,
             lambda: self.declared.now.backup,
             lambda: self.declared.now.parameters,
         )
         self.in_place_restore = InPlaceRestore(
-            self.voter, self.volume, self.actions.stop, self.peers.forget, self.actions.beat
+            self.voter, self.volume, self.control.stop, self.peers.forget, self.control.beat
         )
         self.set_aside = SetAsideReport(settings.me, settings.volume)
-        self.early_warnings = EarlyWarnings(self.server, lambda: self.actions.status().role)
+        self.early_warnings = EarlyWarnings(self.server, lambda: self.control.status().role)
         self.back_off = ElectionBackOff()
-        self.campaign = Campaign(settings, self.voter, self.actions, self.peers, self.phases)
-        self.vote_handler = VoteHandler(settings, self.voter, self.actions, self.peers)
-        self.switchover = Switchover(settings, self.voter, self.actions, self.server, self.volume, self.peers)
+        self.campaign = Campaign(settings, self.voter, self.control, self.peers, self.phases)
+        self.vote_handler = VoteHandler(settings, self.voter, self.control, self.peers)
+        self.switchover = Switchover(settings, self.voter, self.control, self.server, self.volume, self.peers)
         self.repair_attempts = RepairAttempts(settings.volume)
         self._wanted = settings
         self.scaling = Plan()
         """The scaling plan as of the last tick."""
         self.site_status: Callable[[], Mapping[str, Any]] = dict
         self.once = LogOnce()
-        self.rejoin = Rejoin(settings, self.voter, self.actions, self.volume, self.once)
+        self.rejoin = Rejoin(settings, self.voter, self.control, self.volume, self.once)
         self.resync = Resync(
             settings,
             self.voter,
-            self.actions,
+            self.control,
             self.volume,
             self.peers,
             self.why_cancelled,
@@ -171,7 +171,7 @@ class Instance:
 
     def scaling_plan(self, me: NodeStatus) -> Plan:
         """Return a primary's next step towards the configured number of voting instances."""
-        if me.leads is None:
+        if me.primary_in_epoch is None:
             return Plan()
         return plan(self.wanted().resized(me.started_with), self.wanted(), me, self.peers.all_statuses())
 
@@ -186,33 +186,33 @@ class Instance:
 
     def status(self) -> NodeStatus:
         """Return this instance's current status, as other agents see it."""
-        voter, sampled = self.voter, self.actions.status()
-        leads = voter.leads if self.actions.primary else None
+        voter, sampled = self.voter, self.control.status()
+        leads = voter.primary_in_epoch if self.control.primary else None
         archived = self.backups.archiving.reported
         if leads is not None and sampled.role != "primary":
             # A slow status query is no failure: standbys judge the primary by its replication progress.
             sampled = replace(sampled, role="primary", note="PostgreSQL runs as primary but responds slowly")
         return replace(
             sampled,
-            memory=voter.record,
-            leads=leads,
+            vote_record=voter.record,
+            primary_in_epoch=leads,
             following=voter.following,
-            whole=self.volume.whole,
-            confirming=self.actions.prober.confirming,
-            advancing=self.actions.prober.advancing(),
+            has_complete_data=self.volume.has_complete_data,
+            confirming=self.control.prober.confirming,
+            advancing=self.control.prober.advancing(),
             handing_over=voter.handing_over,
-            assured=self.watcher.assured,
-            limits=reported_limits(self.actions.admission.limits, self.peers.all_statuses()),
+            progressing_epoch=self.watcher.progressing_epoch,
+            limits=reported_limits(self.control.admission.limits, self.peers.all_statuses()),
             archived=archived.name if archived else "",
             started_with=len(voter.started_with.members),
             resizing_to=self.scaling.announced,
-            damage=self.actions.damage,
-            promotion_error=self.actions.promotion_error,
-            login_s=round(self.actions.login_check.login_s, 3),
+            damage=self.control.damage,
+            promotion_error=self.control.promotion_error,
+            login_s=round(self.control.login_check.login_s, 3),
             corrupt=self.checksum_scan.corrupt,
             suspect=self.checksum_scan.suspect,
             verified_ago_s=self.checksum_scan.verified_ago_s,
-            major=self.actions.major,
+            major=self.control.major,
             majors=installed(),
             upgrading=self.is_upgrading,
             reaches=self.reachability.results,
@@ -226,11 +226,11 @@ class Instance:
 
     def _answers_queries(self) -> bool:
         """Return whether PostgreSQL runs and has answered the last status query."""
-        return self.actions.status().role in ("primary", "standby") and not self.server.refusal
+        return self.control.status().role in ("primary", "standby") and not self.server.refusal
 
     def _receives(self) -> bool:
         """Return whether WAL arrives from the followed primary, by the walreceiver or by the agent's own receiver."""
-        return self.actions.status().streaming or self.actions.upstream.in_agent
+        return self.control.status().streaming or self.control.upstream.in_agent
 
     def _on_postgres_exit(self) -> None:
         self.feed.publish()

@@ -27,8 +27,8 @@ def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | No
 
     Every cluster begins with epoch 0, a restored one too, so the epochs alone cannot distinguish two clusters.
     """
-    mine, theirs = me.memory, primary.memory
-    if not isinstance(mine, Record) or not isinstance(theirs, Record) or primary.leads is None:
+    mine, theirs = me.vote_record, primary.vote_record
+    if not isinstance(mine, Record) or not isinstance(theirs, Record) or primary.primary_in_epoch is None:
         return None
     if not 0 < primary.started_with <= member.ordinal or not is_confirmed(primary):
         return None
@@ -41,13 +41,13 @@ def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | No
     # The lineage names the cluster's history in the backup repository. It may be empty on an instance that follows the
     # current primary: the primary assigns it seconds after backups begin, and a streaming instance copies it later.
     # A major upgrade begins a new lineage too. A read replica then links only data that is exactly the primary's.
-    is_streaming = me.streaming and me.following == primary.leads
-    is_unassigned = not mine.lineage and mine.floor == primary.leads
+    is_streaming = me.streaming and me.following == primary.primary_in_epoch
+    is_unassigned = not mine.lineage and mine.floor == primary.primary_in_epoch
     will_link = member.is_reader and is_outdated
     if mine.lineage != theirs.lineage and not (is_unassigned or is_streaming or will_link):
         return "its data is from another lineage"
     # A read replica that cannot follow may simply be cloned: no election relies on its vote record.
-    return why_not_follow(mine, primary.leads) if member.is_reader else None
+    return why_not_follow(mine, primary.primary_in_epoch) if member.is_reader else None
 
 
 def lineage_when_following(member: Member, mine: Record, theirs: Record, way: RejoinMethod) -> str:
@@ -72,17 +72,19 @@ class NonVotingInstances:
     def sync(self) -> None:
         """Update slots and node records, once for each epoch and each change of the settings. Raises psycopg2.Error."""
         me, wanted = self._status(), self._wanted()
-        if me.leads is None or not is_confirmed(me):
+        if me.primary_in_epoch is None or not is_confirmed(me):
             self._done = None
             return
         outside = [one for one in wanted.possible if one.ordinal >= me.started_with]
         served = [one for one in outside if one in wanted.instances]
-        if self._done == (me.leads, served):
+        if self._done == (me.primary_in_epoch, served):
             return
         with closing(self._server.connect("repmgr")) as session:
             for one in served:
-                ensure_slot(session, slot_name(one, me.leads))
+                ensure_slot(session, slot_name(one, me.primary_in_epoch))
             repmgr.unregister(session, wanted.self_member, outside)
             # The slot of a removed instance would retain WAL.
-            if drop_slots(session, [slot_name(one, me.leads) for one in outside if one not in served]):
-                self._done = me.leads, served
+            if drop_slots(
+                session, [slot_name(one, me.primary_in_epoch) for one in outside if one not in served]
+            ):
+                self._done = me.primary_in_epoch, served

@@ -101,7 +101,10 @@ class Peers:
         """Set which ordinals to poll: the configured ones, and those that still vote according to any vote record."""
         self._own = own
         theirs = [
-            n for one in self.voter_statuses().values() if one for n in sizes_that_count(one.memory, one.lsn)
+            n
+            for one in self.voter_statuses().values()
+            if one
+            for n in sizes_that_count(one.vote_record, one.lsn)
         ]
         before, self._reach = self._reach, max([wanted, *sizes_that_count(own, lsn), *theirs])
         if self._reach > before:
@@ -115,7 +118,7 @@ class Peers:
         """Return the peers' cached statuses, without instances that have never been voting (failover.md, rule 20)."""
         answers = self.all_statuses()
         peers = [peer for peer in self._settings.peers if peer.name in answers]
-        records = {peer.ordinal: one.memory for peer in peers if (one := answers[peer.name])}
+        records = {peer.ordinal: one.vote_record for peer in peers if (one := answers[peer.name])}
         known = largest_known(self._quorum.resized(self._reach), self._own, records)
         return {peer.name: answers[peer.name] for peer in peers if peer.ordinal < known}
 

@@ -84,19 +84,23 @@ def choose_rejoin_method(
     consistent, as after a rewind. lacks_wal: PostgreSQL waits for WAL and accepts no queries, so its position is
     unknown and it will never become consistent.
     """
-    if not isinstance(primary.memory, Record) or not isinstance(memory, Record):
+    if not isinstance(primary.vote_record, Record) or not isinstance(memory, Record):
         return None
-    if not facts.whole:
+    if not facts.has_complete_data:
         return RejoinMethod.CLONE
     if major and primary.major and major != primary.major:
         # Data of another major version can neither stream nor be rewound.
-        if major > primary.major or lacks_wal or not extends_history(memory.history, primary.memory.history):
+        if (
+            major > primary.major
+            or lacks_wal
+            or not extends_history(memory.history, primary.vote_record.history)
+        ):
             return RejoinMethod.CLONE
         return None if facts.wal_end is None else RejoinMethod.LINK
-    if memory.history == primary.memory.history:
+    if memory.history == primary.vote_record.history:
         return RejoinMethod.STREAM
     if facts.wal_end is not None:
-        return rejoin_method(memory.history, facts.wal_end, primary.memory.history)
+        return rejoin_method(memory.history, facts.wal_end, primary.vote_record.history)
     return RejoinMethod.CLONE if lacks_wal else None
 
 
@@ -104,11 +108,11 @@ class Rejoin:
     """Follows a primary, or plans the rewind or clone that this needs. The caller holds the vote lock."""
 
     def __init__(
-        self, settings: Settings, voter: Voter, actions: ServerControl, volume: Volume, once: LogOnce
+        self, settings: Settings, voter: Voter, control: ServerControl, volume: Volume, once: LogOnce
     ) -> None:
         self._settings = settings
         self._voter = voter
-        self._actions = actions
+        self._control = control
         self._volume = volume
         self._once = once
         self._retries = Retries()
@@ -120,46 +124,48 @@ class Rejoin:
         """Follow that instance, or plan a rewind or clone from it. Return False if neither is possible yet."""
         member = self._settings.member_at(ordinal)
         primary = answers[member.name]
-        if primary is None or primary.leads is None or not isinstance(primary.memory, Record):
+        if primary is None or primary.primary_in_epoch is None or not isinstance(primary.vote_record, Record):
             return False
-        if self._actions.upstream.in_agent:
+        if self._control.upstream.in_agent:
             # The end of the local WAL is known only when nothing more can arrive from the former primary.
-            self._actions.detach()
+            self._control.detach()
             return False
         way = choose_rejoin_method(
-            self._voter.record, facts, primary, lacks_wal=lacks_wal, major=self._actions.major
+            self._voter.record, facts, primary, lacks_wal=lacks_wal, major=self._control.major
         )
-        if way is None and facts.receiving and self._actions.upstream.backlog.is_lasting:
-            self._actions.detach()
-        if way is None or (way is not RejoinMethod.STREAM and primary.leads == self.blocked_epoch):
+        if way is None and facts.receiving and self._control.upstream.backlog.is_lasting:
+            self._control.detach()
+        if way is None or (way is not RejoinMethod.STREAM and primary.primary_in_epoch == self.blocked_epoch):
             return False
-        history = primary.memory.history
+        history = primary.vote_record.history
         if way is RejoinMethod.STREAM and self._needs_missing_segment(history[-1].after):
             why = f"its WAL ends in a partial record that {member.name} never had"
-            self._actions.drop_partial_record(history[-1].after, why)
+            self._control.drop_partial_record(history[-1].after, why)
             return False
         if (
             way is RejoinMethod.STREAM
             and not self._contains_own_history(history)
-            and self._actions.stop_if_timeline_unreached()
+            and self._control.stop_if_timeline_unreached()
         ):
             return False
         bound = follow(
             self._voter.record,
-            primary.leads,
+            primary.primary_in_epoch,
             history if way is RejoinMethod.STREAM else None,
-            primary.memory.sizes,
+            primary.vote_record.sizes,
         )
         if not isinstance(bound, Bound):
             self._once.say(bound)
             return False
-        log.info("decision follow %s, primary of epoch %s: %s", member.name, primary.leads, way.name)
-        self._settings.failpoints.hold("hold-before-follow", self._actions.beat)
-        lineage = lineage_when_following(self._settings.self_member, bound.record, primary.memory, way)
-        self._voter.persist(replace(bound.record, lineage=lineage, unlocked=primary.memory.unlocked))
+        log.info(
+            "decision follow %s, primary of epoch %s: %s", member.name, primary.primary_in_epoch, way.name
+        )
+        self._settings.failpoints.hold("hold-before-follow", self._control.beat)
+        lineage = lineage_when_following(self._settings.self_member, bound.record, primary.vote_record, way)
+        self._voter.persist(replace(bound.record, lineage=lineage, unlocked=primary.vote_record.unlocked))
         if way is RejoinMethod.STREAM:
-            self._actions.sampler.remark = ""
-            self._actions.upstream.connect(member, primary.leads)
+            self._control.sampler.remark = ""
+            self._control.upstream.connect(member, primary.primary_in_epoch)
         else:
             self.plan(primary, way)
         return True
@@ -181,15 +187,20 @@ class Rejoin:
 
     def plan(self, primary: NodeStatus, way: RejoinMethod) -> None:
         """Stop PostgreSQL, and plan a rewind or clone from `primary`, whose epoch the vote record already follows."""
-        assert primary.leads is not None
-        assert isinstance(primary.memory, Record)
-        self._actions.stop(f"{way.name.lower()} from {primary.name}")
+        assert primary.primary_in_epoch is not None
+        assert isinstance(primary.vote_record, Record)
+        self._control.stop(f"{way.name.lower()} from {primary.name}")
         copy = other_copy(primary, self._voter.record, self._volume)
         no_copy = copy if isinstance(copy, NoKnownCopy) else None
         # A rewind overwrites the diverged data, and an upgrade shares the files.
         way = RejoinMethod.CLONE if no_copy else way
         self.planned = Plan(
-            primary.name, primary.leads, primary.memory.history, way, primary.system_id, no_copy
+            primary.name,
+            primary.primary_in_epoch,
+            primary.vote_record.history,
+            way,
+            primary.system_id,
+            no_copy,
         )
         self._planned_at = time.monotonic()
 
@@ -199,7 +210,7 @@ class Rejoin:
         The instance's status shows a failure until a later attempt finishes.
         """
         self.planned = None
-        self._actions.sampler.remark = ""
+        self._control.sampler.remark = ""
         if error is None:
             self._retries.succeeded()
         elif isinstance(error, Abandoned):
@@ -209,4 +220,4 @@ class Rejoin:
             pause = self._retries.failed(plan.epoch, now, now - self._planned_at)
             level = failure_level(self._retries.failures)
             log.log(level, "the clone from %s failed, retrying in %.0f s: %s", plan.primary, pause, why)
-            self._actions.sampler.remark = f"its last clone failed: {why}"
+            self._control.sampler.remark = f"its last clone failed: {why}"

@@ -69,10 +69,12 @@ def why_abandon(
     can_vote: whether the local data is intact. If not, abandoning the clone would not help an election.
     """
     newer = [
-        status for status in answers.values() if status and status.leads is not None and status.leads > epoch
+        status
+        for status in answers.values()
+        if status and status.primary_in_epoch is not None and status.primary_in_epoch > epoch
     ]
     if newer:
-        return f"{newer[0].name} is primary of the newer epoch {newer[0].leads}"
+        return f"{newer[0].name} is primary of the newer epoch {newer[0].primary_in_epoch}"
     if not can_vote or not isinstance(memory, Record):
         return None
     if memory.promise > epoch and alone_s >= ALONE_S:
@@ -87,7 +89,7 @@ class Resync:
         self,
         settings: Settings,
         voter: Voter,
-        actions: ServerControl,
+        control: ServerControl,
         volume: Volume,
         peers: Peers,
         why_cancel: Callable[[], str | None],
@@ -95,7 +97,7 @@ class Resync:
     ) -> None:
         self._settings = settings
         self._voter = voter
-        self._actions = actions
+        self._control = control
         self._volume = volume
         self._peers = peers
         self._why_cancel = why_cancel
@@ -114,7 +116,7 @@ class Resync:
         Raises CommandFailed, psycopg2.Error, NotEnoughSpace, NoIntactSource, OSError, and Abandoned, which does not
         count as a failure.
         """
-        self._actions.sampler.idle("starting", f"{plan.way.name.lower()} from {plan.primary}")
+        self._control.sampler.idle("starting", f"{plan.way.name.lower()} from {plan.primary}")
         why_stop = partial(self._why_abandon, plan, ConditionTimer(), ConditionTimer())
         if plan.way is RejoinMethod.REWIND and self._rewind(plan, why_stop):
             return
@@ -122,9 +124,9 @@ class Resync:
             self._copy(plan, why_stop)
         if not plan.no_copy:
             # Delete the data that an earlier clone has replaced. That can take long, so do it without the vote lock.
-            self._volume.drop_aside(OnInstance(plan.primary), self._actions.beat)
+            self._volume.drop_aside(OnInstance(plan.primary), self._control.beat)
         while not self._adopt(plan):
-            self._actions.beat()
+            self._control.beat()
             if why := why_stop():
                 raise Abandoned(why)
             time.sleep(SETTLE_S)
@@ -147,9 +149,9 @@ class Resync:
             plan.epoch,
             statuses=self._peers.all_statuses,
             status_now=lambda name: self._peers.fetch_status(self._settings.member(name), STATUS_S),
-            beat=self._actions.beat,
+            beat=self._control.beat,
             unwanted=why_stop,
-            announce=lambda source: self._actions.sampler.idle("starting", f"clone from {source}"),
+            announce=lambda source: self._control.sampler.idle("starting", f"clone from {source}"),
             request_scan=self._request_scan,
         )
 
@@ -159,7 +161,7 @@ class Resync:
     def _rewind(self, plan: Plan, why_stop: Callable[[], str | None]) -> bool:
         """Run pg_rewind, and return whether it succeeded."""
         source, stopping = self._settings.member(plan.primary), ConditionTimer()
-        checkpoint_source(self._settings, source, self._actions.beat, why_stop)
+        checkpoint_source(self._settings, source, self._control.beat, why_stop)
         with self._voter.locked():
             memory = self._voter.record
             if why := why_not_follow(memory, plan.epoch):
@@ -174,10 +176,10 @@ class Resync:
 
         began, fork = time.time(), fork_point(memory.history, plan.history)
         try:
-            rewind(self._settings, self._volume, source, self._actions.beat, fork, why_interrupt)
+            rewind(self._settings, self._volume, source, self._control.beat, fork, why_interrupt)
         except CommandFailed as error:
             log.warning("pg_rewind failed, cloning instead: %s", error)
-            self._actions.sampler.idle("starting", f"clone from {plan.primary}")
+            self._control.sampler.idle("starting", f"clone from {plan.primary}")
             return False
         with self._voter.locked():
             self.record(plan)
@@ -187,13 +189,13 @@ class Resync:
 
     def _ensure_space(self, plan: Plan, why_stop: Callable[[], str | None]) -> None:
         """Ensure free space for a clone. If necessary delete the old data, provided that other standbys have it."""
-        self._volume.clear_incoming(self._actions.beat)
+        self._volume.clear_incoming(self._control.beat)
         with closing(connect_to(self._settings, self._settings.member(plan.primary), STALLED_S)) as source:
-            with abandonable(source, self._actions.beat, why_stop):
+            with abandonable(source, self._control.beat, why_stop):
                 needed, space = need(source), self._volume.disk_space()
             if space is None:
                 return
-            old = self._volume.old_bytes(self._actions.beat)
+            old = self._volume.old_bytes(self._control.beat)
             where = place(needed, space.free, old, cramped=self._ran_out)
             sizes = f"a clone of {plan.primary} needs {needed.data // MB} MB and {space.free // MB} MB are free here"
             if plan.no_copy and where is not Place.BESIDE:
@@ -214,24 +216,24 @@ class Resync:
                 )
             if where is Place.BESIDE:
                 return
-            if self._volume.whole and not self._has_verified_source(plan):
+            if self._volume.has_complete_data and not self._has_verified_source(plan):
                 raise NotEnoughSpace(
                     f"{sizes}; the old data is kept until another instance passes a checksum scan"
                 )
             with self._voter.locked():
                 if why := why_not_follow(self._voter.record, plan.epoch):
                     raise Abandoned(why)
-                if not is_held_by_others(self._settings, source, plan.epoch, self._actions.beat):
+                if not is_held_by_others(self._settings, source, plan.epoch, self._control.beat):
                     raise NotEnoughSpace(
                         f"{sizes}; the old data is kept until enough other standbys acknowledge to {plan.primary}"
                     )
                 log.warning("decision give up the old data: %s, and other standbys have all of it", sizes)
                 self._volume.note(rewinding=True)
-            self._volume.drop_data(OnInstance(plan.primary), self._actions.beat)
+            self._volume.drop_data(OnInstance(plan.primary), self._control.beat)
 
     def _set_aside(self, why: NoKnownCopy) -> None:
         self._volume.note(rewinding=True)
-        self._volume.drop_data(why, self._actions.beat)
+        self._volume.drop_data(why, self._control.beat)
 
     def _has_verified_source(self, plan: Plan) -> bool:
         """Return whether a source has passed a checksum scan since the old data was to be deleted. If not, request one.
@@ -261,7 +263,7 @@ class Resync:
             return why
         answers = self._peers.voter_statuses()
         primary = answers.get(plan.primary)
-        leads = primary is not None and primary.leads == plan.epoch
+        leads = primary is not None and primary.primary_in_epoch == plan.epoch
         confirmed = leads and primary is not None and is_confirmed(primary, self._voter.quorum.sync_standbys)
         return why_abandon(
             self._voter.record,
@@ -269,14 +271,14 @@ class Resync:
             answers,
             unled.update(not leads),
             alone.update(not confirmed),
-            can_vote=self._volume.whole,
+            can_vote=self._volume.has_complete_data,
         )
 
     def _adopt(self, plan: Plan) -> bool:
         """Replace the data with the clone, unless this instance has voted for a candidate that may still win."""
         with self._voter.locked():
             memory, peers = self._voter.record, peers_of(self._settings, self._peers.all_statuses())
-            match next_step(self._voter.quorum, memory, Facts(whole=False), peers):
+            match next_step(self._voter.quorum, memory, Facts(has_complete_data=False), peers):
                 case Release(words) if isinstance(memory, Record):
                     self._voter.persist(release(memory, dict(words)))
             if why_not_follow(self._voter.record, plan.epoch):

@@ -95,9 +95,9 @@ def _wait_for_newcomer(newcomer: Member, me: NodeStatus, answers: Answers, succe
         return Plan(f"{newcomer.name} does not respond yet; see `kubectl describe pod {newcomer.name}`")
     if (
         successor
-        and isinstance(status.memory, Record)
-        and me.leads is not None
-        and why_not_follow(status.memory, me.leads)
+        and isinstance(status.vote_record, Record)
+        and me.primary_in_epoch is not None
+        and why_not_follow(status.vote_record, me.primary_in_epoch)
     ):
         return Plan(f"{newcomer.name} needs a primary of a higher epoch", 0, successor, BOUND_S)
     return Plan(f"{newcomer.name} does not stream yet")
@@ -117,11 +117,11 @@ def is_restart_due(settings: Settings, me: NodeStatus, answers: Answers) -> bool
 
 def is_needed(ordinal: int, wanted: int, me: NodeStatus, answers: Answers) -> bool:
     """Return whether an instance that a scale-down removes must keep running, to vote and acknowledge commits."""
-    if ordinal < wanted or not me.whole:
+    if ordinal < wanted or not me.has_complete_data:
         return False
     primary = primary_of({**answers, me.name: me})
     if primary is None:
-        return isinstance(me.memory, Record) and any(
-            ordinal < members and epoch >= me.memory.floor for members, epoch in me.memory.sizes
+        return isinstance(me.vote_record, Record) and any(
+            ordinal < members and epoch >= me.vote_record.floor for members, epoch in me.vote_record.sizes
         )
-    return ordinal < newest(primary.memory) or not is_confirmed(primary)
+    return ordinal < newest(primary.vote_record) or not is_confirmed(primary)

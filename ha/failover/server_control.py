@@ -89,7 +89,7 @@ class ServerControl:
         self.prober = Prober(
             server,
             lambda: [m.name for m in voter.started_with.members],
-            lambda: self.primary and voter.leads is not None,
+            lambda: self.primary and voter.primary_in_epoch is not None,
             WriteRate(volume.root),
             settings.failpoints,
         )
@@ -156,19 +156,19 @@ class ServerControl:
     @property
     def promotion_error(self) -> str:
         """Why the last promotion failed, for as long as this instance leaves the elections to the others."""
-        return self._failures.why(self._voter.record) if self._voter.leads is None else ""
+        return self._failures.why(self._voter.record) if self._voter.primary_in_epoch is None else ""
 
     def last_facts(self) -> Facts:
         """Return the cached state, without a query. It suffices to decide on a vote, not to report a position."""
         if not self._server.running:
-            return Facts(whole=self._volume.whole, replayed=False)
+            return Facts(has_complete_data=self._volume.has_complete_data, replayed=False)
         return Facts(
             primary=self._as_primary,
-            whole=self._volume.whole,
+            has_complete_data=self._volume.has_complete_data,
             following=self._voter.following,
             lsn=self.sampler.status.lsn,
             confirming=self.prober.advancing(REFUSE_VOTES_S),
-            assured=self._watcher.assured,
+            progressing_epoch=self._watcher.progressing_epoch,
             settling=is_settling(time.monotonic() - self._led_at),
         )
 
@@ -180,9 +180,9 @@ class ServerControl:
         receiving, now = self.upstream.receiving, self.upstream.query_status()
         return replace(
             last,
-            whole=last.whole and not self._is_unauthorised(now),
+            has_complete_data=last.has_complete_data and not self._is_unauthorised(now),
             receiving=receiving,
-            replayed=now is not None and now.settled,
+            replayed=now is not None and now.has_replayed_all_wal,
             lsn=now.lsn if now else 0,
             flushed=self.upstream.backlog.flushed(now, receiving=receiving),
         )
@@ -366,7 +366,7 @@ class ServerControl:
         if now is None or now.role != "primary":
             raise RuntimeError("PostgreSQL is not primary yet")
         self._voter.persist(noted_timeline(memory, now.timeline))
-        self._voter.leads, self._led_at = epoch, time.monotonic()
+        self._voter.primary_in_epoch, self._led_at = epoch, time.monotonic()
         self._phases.stamp("led")
         self.announce()
         self.admission.publish(epoch)

@@ -76,11 +76,11 @@ def decide_start(
     if isinstance(bound, Lost):
         return Wait(bound.why)
     record = bound.record
-    voting = [answer for answer in answers if isinstance(answer.memory, Record)]
+    voting = [answer for answer in answers if isinstance(answer.vote_record, Record)]
     voters, patient = sum(one.role == "standby" for one in voting), waited_s < ELECTION_GRACE_S
     electors = sum(one.role in ("standby", "primary") and not _is_sick(one) for one in voting)
     is_needed = missed or not patient or (switched and waited_s >= SWITCHOVER_GRACE_S)
-    is_replaced = any(answer.leads is not None and is_confirmed(answer) for answer in answers)
+    is_replaced = any(answer.primary_in_epoch is not None and is_confirmed(answer) for answer in answers)
     makes_way = yielding or (record.floor == record.leading and not is_replaced)
     if makes_way and record.leading != NEVER and electors >= quorum.needed and not is_needed:
         # A start, and above all a crash recovery, would slow down the promotion that clients are waiting for.
@@ -123,8 +123,8 @@ def _start_empty(quorum: Quorum, memory: Memory, peers: Mapping[str, NodeStatus 
 
 def _is_blank(peer: NodeStatus) -> bool:
     """Return whether a peer has no data and never had any."""
-    return peer.role == "empty" and isinstance(peer.memory, Lost) and peer.memory.blank
+    return peer.role == "empty" and isinstance(peer.vote_record, Lost) and peer.vote_record.blank
 
 
 def _knows_newer(peer: NodeStatus, record: Record) -> bool:
-    return isinstance(peer.memory, Record) and peer.memory.highest > record.leading
+    return isinstance(peer.vote_record, Record) and peer.vote_record.highest > record.leading

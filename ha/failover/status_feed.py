@@ -17,8 +17,20 @@ def has_changed(before: NodeStatus | None, now: NodeStatus | None) -> bool:
     """Return whether two statuses differ in something that another instance may be waiting for."""
 
     def essence(one: NodeStatus) -> object:
-        wal = (one.settled, max(one.lsn, one.received)) if one.in_recovery and not one.streaming else None
-        return one.role, one.memory, one.leads, one.assured, one.handing_over, one.confirming, wal
+        wal = (
+            (one.has_replayed_all_wal, max(one.lsn, one.received))
+            if one.in_recovery and not one.streaming
+            else None
+        )
+        return (
+            one.role,
+            one.vote_record,
+            one.primary_in_epoch,
+            one.progressing_epoch,
+            one.handing_over,
+            one.confirming,
+            wal,
+        )
 
     return (before and essence(before)) != (now and essence(now))
 

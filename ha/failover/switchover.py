@@ -129,9 +129,9 @@ def checkpoint_holders(
         for answer in answers
         if answer is not None
         and answer.role == "standby"
-        and answer.whole
-        and isinstance(answer.memory, Record)
-        and answer.memory.floor == epoch
+        and answer.has_complete_data
+        and isinstance(answer.vote_record, Record)
+        and answer.vote_record.floor == epoch
         and answer.lsn > checkpoint
         and wanted in (None, answer.name)
     )
@@ -141,8 +141,10 @@ def checkpoint_holders(
 def newer_primary(answers: Iterable[NodeStatus | None], epoch: Epoch) -> ElectionResult | None:
     """Return the result of the switchover if an instance is the primary of an epoch newer than `epoch`."""
     for answer in answers:
-        if answer is not None and answer.leads is not None and answer.leads > epoch:
-            return ElectionResult(answer.leads, f"{answer.name} is primary of epoch {answer.leads}")
+        if answer is not None and answer.primary_in_epoch is not None and answer.primary_in_epoch > epoch:
+            return ElectionResult(
+                answer.primary_in_epoch, f"{answer.name} is primary of epoch {answer.primary_in_epoch}"
+            )
     return None
 
 
@@ -153,18 +155,18 @@ class Switchover:
         self,
         settings: Settings,
         voter: Voter,
-        actions: ServerControl,
+        control: ServerControl,
         server: Server,
         volume: Volume,
         peers: Peers,
     ) -> None:
         self._settings = settings
         self._voter = voter
-        self._actions = actions
+        self._control = control
         self._server = server
         self._volume = volume
         self._peers = peers
-        self.pools = PgBouncerPause(settings, server, lambda: actions.primary)
+        self.pools = PgBouncerPause(settings, server, lambda: control.primary)
 
     def run(
         self,
@@ -207,18 +209,18 @@ class Switchover:
         try:
             # Pause PgBouncer before taking the vote lock, so that no vote waits for clients' transactions.
             with self.pools.paused(hurry=hurry), self._voter.locked():
-                epoch = self._voter.leads
-                if epoch is None or not self._actions.primary:
+                epoch = self._voter.primary_in_epoch
+                if epoch is None or not self._control.primary:
                     return ElectionResult(None, "this instance is no longer primary")
                 if resize and not resize.is_due():
                     return ElectionResult(None, "the instances or the settings have changed meanwhile")
                 self._voter.handing_over = True
-                self._actions.announce()
-                self._actions.pace.alert()
+                self._control.announce()
+                self._control.pace.alert()
                 log.info("decision hand over %s to %s", epoch, wanted or "the best standby")
                 able = self._candidates(wanted, slow)
                 self._volume.release_reserve_if_full()
-                self._actions.stop("switchover in progress")
+                self._control.stop("switchover in progress")
             # The vote lock is released here: if a standby is down, the election needs this instance's own vote.
             return self._request_takeover(epoch, wanted, able, resize)
         finally:
@@ -239,11 +241,11 @@ class Switchover:
     def _replicas(self) -> list[Replica]:
         """Return the standbys that could take over."""
         members = {name for name, status in self._answers().items() if not (status and status.damage)}
-        return [replica for replica in self._actions.status().replicas if replica.name in members]
+        return [replica for replica in self._control.status().replicas if replica.name in members]
 
     def _why_not(self, wanted: str | None, resize: Resize | None) -> str | None:
         """Return why a switchover cannot start, or None."""
-        if self._voter.leads is None or not self._actions.primary:
+        if self._voter.primary_in_epoch is None or not self._control.primary:
             return "this instance is not primary"
         voters = [peer.name for peer in self._voter.peers]
         if not voters:
@@ -260,7 +262,7 @@ class Switchover:
     def _await_calm(self, within_s: float) -> None:
         """Wait for low CPU load. If the load cannot be read, the switchover continues."""
         try:
-            shares = await_calm(within_s=within_s, is_needed=lambda: self._actions.primary)
+            shares = await_calm(within_s=within_s, is_needed=lambda: self._control.primary)
         except (OSError, ValueError) as error:
             log.warning("could not read the CPU load before the switchover: %s", error)
         else:
@@ -291,7 +293,7 @@ class Switchover:
         more = {"members": resize.members, "above": resize.above} if resize else {}
         deadline, why = time.monotonic() + TRY_FOR_S, "no standby has the shutdown checkpoint"
         while time.monotonic() < deadline:
-            self._actions.beat()
+            self._control.beat()
             answers = self._answers()
             # A standby whose response timed out may have won all the same. Another candidate would only depose it.
             if found := newer_primary(answers.values(), epoch):

@@ -56,9 +56,9 @@ def start(instance: Instance) -> list[Route]:
 
     def term() -> tuple[int, str] | None:
         me = instance.status()
-        if me.role != "primary" or me.leads is None or not isinstance(me.memory, Record):
+        if me.role != "primary" or me.primary_in_epoch is None or not isinstance(me.vote_record, Record):
             return None
-        return me.leads, me.memory.lineage
+        return me.primary_in_epoch, me.vote_record.lineage
 
     config = settings.move or {}
     password = SourcePassword(KubernetesApi(), config["secret"], config.get("secret_key", "password"))

@@ -84,8 +84,8 @@ class Agent:
         finish_tablespace_moves(instance.volume)
         if not self._await_supported_data():
             return 0
-        instance.actions.choose_programs()
-        instance.actions.parameters.prepare()
+        instance.control.choose_programs()
+        instance.control.parameters.prepare()
         instance.voter.load(empty=instance.volume.empty)
         instance.installation.load(has_data=not instance.volume.empty or instance.volume.site_copy.exists())
         instance.backups.archiving.prepare()
@@ -160,7 +160,7 @@ class Agent:
         while not self._decider.is_finished:
             self._run_once()
         with self._instance.voter.locked():
-            self._instance.actions.stop("the pod is terminating")
+            self._instance.control.stop("the pod is terminating")
         if self._awaited_scale_down and not self._instance.voter.is_member:
             time.sleep(LINGER_S)
 
@@ -172,7 +172,7 @@ class Agent:
             try:
                 instance.volume.lock()
             except VolumeBusy as error:
-                instance.actions.sampler.idle("stopped", str(error))
+                instance.control.sampler.idle("stopped", str(error))
                 log.warning("%s; waiting for it to exit", error)
                 instance.ending.wait(BUSY_RETRY_S)
             else:
@@ -186,7 +186,7 @@ class Agent:
         while why := why_unsupported(major_of(instance.volume.pgdata)) or needs_site:
             instance.heartbeat.beat()
             instance.once.say(f"waiting: {why}")
-            instance.actions.sampler.idle("stopped", why)
+            instance.control.sampler.idle("stopped", why)
             if instance.ending.wait(BUSY_RETRY_S):
                 return False
         return True

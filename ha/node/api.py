@@ -58,7 +58,7 @@ def readiness(status: NodeStatus) -> Answer:
         return Answer(200, "on a standby site")
     if status.role == "standby" and status.damage:
         return Answer(503, f"it cannot open its databases: {status.damage}")
-    if (status.role == "primary" and status.leads is not None) or (
+    if (status.role == "primary" and status.primary_in_epoch is not None) or (
         status.role == "standby" and status.streaming
     ):
         return Answer(200, status.role)
@@ -86,7 +86,7 @@ def routes(
             lambda _: Answer(200, {}),
             reads,
             None,
-            instance.actions.promotions.subscribed,
+            instance.control.promotions.subscribed,
         ),
         Route("GET", "/serving", api.serving.answer, reads),
         Route("GET", "/failovers", api.failovers, reads),
@@ -162,8 +162,8 @@ class Endpoints:
         """Readiness probe: succeed if this instance works as primary or standby, and a rollout may continue."""
         if self._instance.ending.is_set():
             return Answer(503, "the pod is terminating")
-        if self._instance.actions.parameters.blocks_rollout:
-            return Answer(503, self._instance.actions.parameters.unmet)
+        if self._instance.control.parameters.blocks_rollout:
+            return Answer(503, self._instance.control.parameters.unmet)
         if self._instance.voter.quorum.members == 1 and 0 < self._instance.voter.quorum.ordinal < MAX_VOTERS:
             # A rollout would now replace the only voting instance, which could not switch over.
             return Answer(503, "this instance does not vote yet")
@@ -180,13 +180,13 @@ class Endpoints:
             "resizing": self._instance.scaling.why,
             "hold_pools_s": self._instance.switchover.pools.within_s,
             "hold_for_s": self._instance.switchover.pools.for_s,
-            "commit_wait_s": round(self._instance.actions.prober.commit_wait_s, 1),
+            "commit_wait_s": round(self._instance.control.prober.commit_wait_s, 1),
             "wanted_major": wanted_major(self._instance.settings),
             "failpoints": self._instance.settings.failpoints.active,
             "undone": (
                 *self._instance.databases.problems,
-                *self._instance.actions.logical_slots.problems,
-                *self._instance.actions.altered.warnings(self._instance.settings.me),
+                *self._instance.control.logical_slots.problems,
+                *self._instance.control.altered.warnings(self._instance.settings.me),
                 *self._instance.set_aside.warnings,
             ),
             **({"image": self._image} if self._image else {}),
@@ -242,7 +242,7 @@ class Endpoints:
         members, above = body.get("members"), body.get("above", NEVER)
         if members not in (None, 3, 5) or not isinstance(above, int):
             return Answer(400, "members must be 3 or 5, and above an epoch")
-        if not self._instance.actions.sampler.replays(checkpoint, self._instance.heartbeat.beat):
+        if not self._instance.control.sampler.replays(checkpoint, self._instance.heartbeat.beat):
             return Answer(200, {"led": None, "why": "this instance does not have the shutdown checkpoint"})
         why = f"switchover requested by the primary of epoch {handoff}"
         reply = self._ask(TakeOver(why, handoff, Epoch(above), members), PEER_REQUEST_S)
@@ -254,7 +254,7 @@ class Endpoints:
 
     def promote(self, _: Any) -> Answer:
         """Handle repmgrd's promote_command, which follows a successful `validate`."""
-        if self._instance.actions.primary:
+        if self._instance.control.primary:
             return Answer(200, "this instance is primary already")
         return Answer(409, "this instance has not won an election for repmgrd")
 
@@ -429,7 +429,7 @@ def families(
     for name in ROLES:
         role.add_metric([name], name == me.role)
     yield role
-    led = me.leads if me.leads is not None else me.following
+    led = me.primary_in_epoch if me.primary_in_epoch is not None else me.following
     yield _gauge(
         "epoch",
         "The epoch (election number) of the primary that it is or follows; -1 for none.",
@@ -446,7 +446,7 @@ def families(
     if me.disk_space is not None:
         yield _gauge("volume_free_bytes", "Free space on the data volume.", me.disk_space.free)
         yield _gauge("volume_size_bytes", "Size of the data volume's file system.", me.disk_space.size)
-    held = len(me.memory.holds) if isinstance(me.memory, Record) else -1
+    held = len(me.vote_record.holds) if isinstance(me.vote_record, Record) else -1
     yield _gauge(
         "open_holds",
         "Undecided elections that this instance has voted in; -1 if its vote record is lost.",

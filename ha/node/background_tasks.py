@@ -73,7 +73,7 @@ class BackgroundTasks:
     def __init__(self, instance: Instance, fencing: Fencing, owns_volume: threading.Event) -> None:
         settings = instance.settings
         self._instance, self._fencing = instance, fencing
-        self._owns_volume, self._started = owns_volume, instance.actions.began
+        self._owns_volume, self._started = owns_volume, instance.control.began
         self.maintenance = Maintenance(
             settings, instance.volume, instance.server, instance.databases, instance.status
         )
@@ -107,7 +107,7 @@ class BackgroundTasks:
 
     def _failure_detection(self) -> list[TaskThread]:
         instance, owned, started = self._instance, self._owns_volume, self._started
-        actions, pace, logins = instance.actions, instance.pace, instance.actions.login_check
+        control, pace, logins = instance.control, instance.pace, instance.control.login_check
         on_demand = self._on_demand()
 
         def start_on_demand() -> None:
@@ -127,14 +127,14 @@ class BackgroundTasks:
             TaskThread(
                 PeriodicTask("heartbeat", PERIOD_S, partial(instance.feed.publish, always=True), pace=pace)
             ),
-            TaskThread(PeriodicTask("sampler", 0.25, actions.sampler.sample, pace=pace)),
+            TaskThread(PeriodicTask("sampler", 0.25, control.sampler.sample, pace=pace)),
             TaskThread(PeriodicTask("prober", 0.25, self._probe, after=owned, pace=pace, calm_s=CALM_POLL_S)),
             TaskThread(PeriodicTask("login", 1.0, logins.check, after=owned, sooner=logins.is_due)),
             # The first task waits only during recovery, and the second has work only after it. Its period is short,
             # because logical replication consumers stall from a standby's failure until its next run.
             TaskThread(
                 PeriodicTask("recovery", 1.0, self._watch_recovery, after=started, pace=pace, calm_s=60.0),
-                PeriodicTask("slots", 0.5, actions.logical_slots.run_once, pace=pace),
+                PeriodicTask("slots", 0.5, control.logical_slots.run_once, pace=pace),
             ),
             *on_demand,
         ]
@@ -173,7 +173,7 @@ class BackgroundTasks:
             instance.settings,
             instance.voter,
             instance.server,
-            instance.actions.sampler,
+            instance.control.sampler,
         )
         memory = QueryMemory(lambda: server.pids, limits)
         temp_files = TempFiles(instance.volume.pgdata, lambda: server.pids, limits)
@@ -231,10 +231,10 @@ class BackgroundTasks:
     def _short_chores(self) -> list[PeriodicTask]:
         """Return the tasks that wait only for the vote lock, a small file or a short local statement."""
         instance, started = self._instance, self._started
-        voter, server, actions = instance.voter, instance.server, instance.actions
-        upkeep = Upkeep(voter, server, actions.sampler, actions.altered)
+        voter, server, control = instance.voter, instance.server, instance.control
+        upkeep = Upkeep(voter, server, control.sampler, control.altered)
         follow = FollowSettings(
-            actions.parameters, voter, server, actions.sampler, actions.admission, actions.altered
+            control.parameters, voter, server, control.sampler, control.admission, control.altered
         )
         dead_clients = DeadClients((instance.settings.port,), _terminate_dead_client)
         non_voting = NonVotingInstances(instance.wanted, instance.status, server)
@@ -265,7 +265,7 @@ class BackgroundTasks:
         return [
             PeriodicTask("repmgr", 5.0, self.maintenance.keep_repmgr, after=owned),
             self._chore("databases", self.maintenance.keep_databases, after=owned, again_s=5.0),
-            PeriodicTask("slots", 10.0, instance.actions.logical_slots.keep, after=self._started),
+            PeriodicTask("slots", 10.0, instance.control.logical_slots.keep, after=self._started),
             PeriodicTask(
                 "catalogs", WARNINGS_POLL_S, instance.early_warnings.poll_databases, after=self._started
             ),
@@ -292,7 +292,7 @@ class BackgroundTasks:
     def _keep_subscriptions(self) -> None:
         """On a primary, make subscriptions commit synchronously, unless the settings turn that off."""
         instance = self._instance
-        if instance.actions.status().role == "primary" and self._limits().synchronous_subscriptions:
+        if instance.control.status().role == "primary" and self._limits().synchronous_subscriptions:
             subscriptions.make_synchronous(instance.server.poll)
 
     def _report_to_kubernetes(self) -> float:
@@ -312,14 +312,14 @@ class BackgroundTasks:
 
     def _probe(self) -> None:
         """Poll the primary's replication progress, and terminate the walsenders of standbys that are down."""
-        prober = self._instance.actions.prober
+        prober = self._instance.control.prober
         prober.probe()
         self._dead_walsenders.terminate(prober.walsenders, self._instance.peers.all_statuses())
 
     def _watch_recovery(self) -> float | None:
         """Wake a standby's loop when its walreceiver or its startup process exits, as after a manual promotion."""
         instance = self._instance
-        me = instance.actions.status()
+        me = instance.control.status()
         replayer = startup_process() if me.in_recovery else None
         if replayer is None:
             return None
@@ -327,11 +327,15 @@ class BackgroundTasks:
             [replayer, *(receivers() if me.streaming else ())], WATCH_S if me.streaming else TICK_S
         ):
             instance.pace.alert()
-            seen = instance.actions.sampler.query_status()
+            seen = instance.control.sampler.query_status()
             instance.feed.publish()
             instance.wake.set()
             # An election waits for the last records' replay, which the sampler would see only at its next poll.
-            if seen and not seen.settled and instance.actions.sampler.replays(0, lambda: None, TICK_S):
+            if (
+                seen
+                and not seen.has_replayed_all_wal
+                and instance.control.sampler.replays(0, lambda: None, TICK_S)
+            ):
                 instance.wake.set()
         return 0.0
 
@@ -349,5 +353,5 @@ class BackgroundTasks:
         Only a primary that other instances can replace must be stopped.
         """
         instance = self._instance
-        is_replaceable = instance.actions.primary and instance.voter.quorum.members > 1
+        is_replaceable = instance.control.primary and instance.voter.quorum.members > 1
         return next(iter(instance.server.pids), NO_PID) if is_replaceable else NO_PID

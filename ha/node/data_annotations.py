@@ -34,7 +34,7 @@ class DataAnnotations:
     def update(self) -> None:
         """Write the annotations if they have changed. Those of an instance without data stay as they are."""
         me = self._status()
-        if not me.whole or not me.major or time.monotonic() < self._retry_at:
+        if not me.has_complete_data or not me.major or time.monotonic() < self._retry_at:
             return
         wanted = {DATA_VERSION: str(me.major), DATA_SITE: self._site(me) or None}
         if wanted == self._written:

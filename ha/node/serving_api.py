@@ -38,13 +38,13 @@ class ServingApi:
 
     def answer(self, _: Any) -> Answer:
         """Handle GET /serving."""
-        verdict = self._verdict(ANSWER_S) if self._instance.actions.primary else None
+        verdict = self._verdict(ANSWER_S) if self._instance.control.primary else None
         return Answer(200, {"primary": asdict(verdict)} if verdict else {})
 
     def families(self) -> Iterator[Metric]:
         """Yield the metrics of one scrape."""
-        if self._instance.actions.primary:
-            yield from serving_families(self._verdict(SCRAPE_S), self._instance.actions.prober.commit_wait_s)
+        if self._instance.control.primary:
+            yield from serving_families(self._verdict(SCRAPE_S), self._instance.control.prober.commit_wait_s)
 
 
 def serving_families(verdict: Verdict | None, commit_wait_s: float) -> Iterator[Metric]:

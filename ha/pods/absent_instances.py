@@ -30,7 +30,8 @@ def absent_names(answers: Answers) -> str:
         sorted(
             name
             for name, status in answers.items()
-            if not status or (status.leads is None and not status.streaming and not status.follows_archive)
+            if not status
+            or (status.primary_in_epoch is None and not status.streaming and not status.follows_archive)
         )
     )
 

@@ -309,7 +309,7 @@ class Volume:
         return not (self.pgdata / "PG_VERSION").exists()
 
     @property
-    def whole(self) -> bool:
+    def has_complete_data(self) -> bool:
         """Whether there is data, and no rewind or clone of it is unfinished."""
         return not self.empty and not self.record.rewinding
 

@@ -128,15 +128,17 @@ class Upstream:
         status = self._sampler.query_status()
         if status is None or not status.in_recovery or status.lsn >= self._agent_flushed:
             return status
-        settled = status.settled and not has_record_after(self._volume.pgdata, status.lsn)
-        return replace(status, settled=settled, received=max(status.received, self._agent_flushed))
+        settled = status.has_replayed_all_wal and not has_record_after(self._volume.pgdata, status.lsn)
+        return replace(
+            status, has_replayed_all_wal=settled, received=max(status.received, self._agent_flushed)
+        )
 
     def receive_during_replay(self) -> None:
         """Receive WAL in the agent during a replay backlog, then switch back to the walreceiver. Call repeatedly."""
         epoch, status = self._voter.following, self._sampler.query_status()
         if epoch is None or status is None or not status.in_recovery:
             return
-        if status.settled or not has_record_after(self._volume.pgdata, status.lsn):
+        if status.has_replayed_all_wal or not has_record_after(self._volume.pgdata, status.lsn):
             if self._in_agent and self.stop_in_agent():
                 log.info("the replay has caught up: the walreceiver takes over")
                 self._shutdown = None
@@ -162,7 +164,7 @@ class Upstream:
         Does nothing unless this standby has no upstream and has replayed all its WAL. BacklogReceiver explains
         `is_same_history`.
         """
-        if self.receiving or (status := self.query_status()) is None or not status.settled:
+        if self.receiving or (status := self.query_status()) is None or not status.has_replayed_all_wal:
             return
         log.info("decision fetch: %s has more WAL, but cannot become primary", source.name)
         self.backlog.forget()

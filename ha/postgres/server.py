@@ -303,8 +303,8 @@ class Server(Child):
         status = read_status(self._settings.me, row)
         known = {member.name for member in self._settings.possible}
         replicas = tuple(r for r in status.replicas if r.name in known)
-        settled = status.settled or bool(partial_record(self._volume.pgdata, status.lsn))
-        return replace(status, replicas=replicas, settled=settled, system_id=self._system_id)
+        settled = status.has_replayed_all_wal or bool(partial_record(self._volume.pgdata, status.lsn))
+        return replace(status, replicas=replicas, has_replayed_all_wal=settled, system_id=self._system_id)
 
 
 def _rows(

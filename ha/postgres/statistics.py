@@ -117,8 +117,8 @@ class Statistics:
 
     def _term(self) -> object:
         me = self._status()
-        leads = me.role == "primary" and me.leads is not None
-        return (me.leads, *self._server.pids) if leads else None
+        leads = me.role == "primary" and me.primary_in_epoch is not None
+        return (me.primary_in_epoch, *self._server.pids) if leads else None
 
     def count(self, leads: Callable[[], bool]) -> bool:
         """Analyze every table that is not analyzed yet, and return whether some are left. Raises psycopg2.Error."""

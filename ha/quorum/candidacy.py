@@ -63,7 +63,7 @@ def start_election(
     """
     if isinstance(record, Lost):
         return Silent(record.why)
-    if facts.primary or not facts.whole:
+    if facts.primary or not facts.has_complete_data:
         return Silent("this instance is primary" if facts.primary else "a clone or rewind is unfinished")
     known = record.sizes or ((quorum.members, record.promise),)
     base = replace(record.without_candidacy(), sizes=merged(known, sizes))

@@ -87,9 +87,11 @@ def next_action(
 
     election_due: this instance has been without a primary for longer than its random back-off.
     """
-    known = largest_known(quorum, record, {peer.ordinal: peer.memory for peer in peers})
+    known = largest_known(quorum, record, {peer.ordinal: peer.vote_record for peer in peers})
     leader = max(
-        (p for p in peers if p.leads is not None and p.ordinal < known), key=_primary_epoch, default=None
+        (p for p in peers if p.primary_in_epoch is not None and p.ordinal < known),
+        key=_primary_epoch,
+        default=None,
     )
     if isinstance(record, Lost):
         return _reclone(quorum, record, peers, leader)
@@ -100,15 +102,15 @@ def next_action(
     why = "no instance reports that it is primary"
     if leader is not None:
         forbidden = why_not_follow(record, _primary_epoch(leader))
-        if forbidden is None and facts.following == leader.leads:
-            return Stay(f"following the primary of epoch {leader.leads}")
+        if forbidden is None and facts.following == leader.primary_in_epoch:
+            return Stay(f"following the primary of epoch {leader.primary_in_epoch}")
         if (forbidden := forbidden or _why_not_yet(quorum, leader)) is None:
             return Follow(leader.ordinal, _primary_epoch(leader))
         why = forbidden
     if record.asking is not None:
         return Stay(f"its election for epoch {record.asking} is open")
-    if not election_due or not facts.whole or proposed(quorum, record) is None:
-        return Stay(why if facts.whole else "a clone or rewind is unfinished")
+    if not election_due or not facts.has_complete_data or proposed(quorum, record) is None:
+        return Stay(why if facts.has_complete_data else "a clone or rewind is unfinished")
     return StartElection(why)
 
 
@@ -118,14 +120,14 @@ def _why_not_yet(quorum: Quorum, leader: Peer) -> str | None:
     The voting standbys must follow first. Otherwise a non-voting instance could be the only standby that has the new
     primary's first WAL record.
     """
-    theirs = quorum.resized(newest(leader.memory) or quorum.members)
+    theirs = quorum.resized(newest(leader.vote_record) or quorum.members)
     if quorum.ordinal < theirs.members or leader.confirming >= theirs.sync_standbys:
         return None
-    return f"this instance does not vote, and the primary of epoch {leader.leads} lacks synchronous standbys"
+    return f"this instance does not vote, and the primary of epoch {leader.primary_in_epoch} lacks synchronous standbys"
 
 
 def _primary_epoch(peer: Peer) -> Epoch:
-    return NEVER if peer.leads is None else peer.leads
+    return NEVER if peer.primary_in_epoch is None else peer.primary_in_epoch
 
 
 def _primary(quorum: Quorum, record: Record, facts: Facts, peers: Sequence[Peer]) -> NextAction:
@@ -133,7 +135,7 @@ def _primary(quorum: Quorum, record: Record, facts: Facts, peers: Sequence[Peer]
         return StepDown(
             f"this primary of epoch {record.leading} has promised the higher epoch {record.promise}"
         )
-    known = [p.memory for p in peers if isinstance(p.memory, Record) and p.ordinal < quorum.members]
+    known = [p.vote_record for p in peers if isinstance(p.vote_record, Record) and p.ordinal < quorum.members]
     latest = max((max(r.leading, r.floor) for r in known), default=NEVER)
     if latest > record.leading:
         return StepDown(f"a peer knows a primary of epoch {latest}, newer than this epoch {record.leading}")
@@ -147,7 +149,7 @@ def _primary(quorum: Quorum, record: Record, facts: Facts, peers: Sequence[Peer]
 
 def _closed(quorum: Quorum, record: Record, peers: Sequence[Peer]) -> tuple[tuple[Epoch, EpochState], ...]:
     """Return the holds whose candidates have given up, according to their last polled records (rule 10)."""
-    owners = {peer.ordinal: peer.memory for peer in peers}
+    owners = {peer.ordinal: peer.vote_record for peer in peers}
     members = largest(record) or quorum.members
     states = [
         (hold, epoch_state(owners[hold.owner(members)], hold))
@@ -160,9 +162,9 @@ def _closed(quorum: Quorum, record: Record, peers: Sequence[Peer]) -> tuple[tupl
 def _reclone(quorum: Quorum, record: Lost, peers: Sequence[Peer], leader: Peer | None) -> NextAction:
     if leader is None:
         return Stay(f"{record.why}; no primary to clone from yet")
-    lsns = {peer.ordinal: peer.lsn for peer in peers if peer.whole}
+    lsns = {peer.ordinal: peer.lsn for peer in peers if peer.has_complete_data}
     lost = {peer.ordinal for peer in peers if peer.lost_earlier}
-    updated = rebuilt_record(quorum, {peer.ordinal: peer.memory for peer in peers}, lsns, lost)
+    updated = rebuilt_record(quorum, {peer.ordinal: peer.vote_record for peer in peers}, lsns, lost)
     if isinstance(updated, str):
         return Stay(updated)
     why = why_not_follow(updated, _primary_epoch(leader)) or _why_not_yet(quorum, leader)

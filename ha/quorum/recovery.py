@@ -131,7 +131,7 @@ def may_unlock(
     instances vote, and none may be ahead. peers: those that answered. without: ordinals that the operator excludes
     although they answer, because an instance that cannot report its position may never be able to.
     """
-    known_to = largest_known(quorum, me.memory, {peer.ordinal: peer.memory for peer in peers})
+    known_to = largest_known(quorum, me.vote_record, {peer.ordinal: peer.vote_record for peer in peers})
     peers = [peer for peer in peers if peer.ordinal < max(known_to, MIN_CLUSTER_SIZE)]
     if why := _why_not_unlock(me, peers):
         return why
@@ -145,7 +145,7 @@ def may_unlock(
     numbers = _counting_for(me, sizes)
     quorum = quorum.resized(max(numbers, default=quorum.members))
     members = [peer for peer in (me, *peers) if peer.ordinal < quorum.members and peer.ordinal not in without]
-    heard = [peer for peer in members if peer.whole and isinstance(peer.memory, Record)]
+    heard = [peer for peer in members if peer.has_complete_data and isinstance(peer.vote_record, Record)]
     if why := _why_wait(quorum, (1, *numbers) if grown_to else numbers, heard):
         return why
     # Do not point the operator to an instance that cannot be a candidate, however much WAL it has.
@@ -163,16 +163,17 @@ def _has_lost_only_voter(me: Peer, peers: Sequence[Peer], sizes: Sizes) -> bool:
 
     It must answer with an empty volume: with its data it would resume as primary, and need no standby for that.
     """
-    is_empty = any(p.ordinal == 0 and isinstance(p.memory, Lost) and p.memory.blank for p in peers)
+    is_empty = any(p.ordinal == 0 and isinstance(p.vote_record, Lost) and p.vote_record.blank for p in peers)
     return is_empty and me.ordinal < MIN_CLUSTER_SIZE and [members for members, _ in sizes] == [1]
 
 
 def _why_not_unlock(me: Peer, peers: Sequence[Peer]) -> str | None:
     """Return why this instance cannot be promoted, whatever WAL the others have."""
-    if leads := [peer for peer in (me, *peers) if peer.leads is not None]:
-        return f"ordinal {leads[0].ordinal} is the primary of epoch {leads[0].leads}, so there is nothing to unlock"
-    if isinstance(me.memory, Lost) or not me.whole:
-        why = me.memory.why if isinstance(me.memory, Lost) else "a clone or rewind is unfinished"
+    if primary := next((peer for peer in (me, *peers) if peer.primary_in_epoch is not None), None):
+        epoch = primary.primary_in_epoch
+        return f"ordinal {primary.ordinal} is the primary of epoch {epoch}, so there is nothing to unlock"
+    if isinstance(me.vote_record, Lost) or not me.has_complete_data:
+        why = me.vote_record.why if isinstance(me.vote_record, Lost) else "a clone or rewind is unfinished"
         return f"this instance cannot become primary: {why}; choose another"
     if not me.replayed:
         return (
@@ -218,18 +219,23 @@ def _why_no_winner(quorum: Quorum, numbers: Sequence[int], voters: Sequence[Peer
 
 def _sizes_after_refusals(me: Peer, peers: Sequence[Peer]) -> Sizes:
     """Return the cluster sizes that this instance would know as a candidate, once refusals reported them (rule 18)."""
-    sizes, asked = sizes_of(me.memory), 0
+    sizes, asked = sizes_of(me.vote_record), 0
     while (members := max(_counting_for(me, sizes), default=0)) > asked:
         asked = members
         sizes = merged(
-            sizes, *(sizes_of(peer.memory) for peer in peers if peer.whole and peer.ordinal < asked)
+            sizes,
+            *(
+                sizes_of(peer.vote_record)
+                for peer in peers
+                if peer.has_complete_data and peer.ordinal < asked
+            ),
         )
     return sizes
 
 
 def _with_sizes(peer: Peer, sizes: Sizes) -> Record:
-    assert isinstance(peer.memory, Record)
-    return replace(peer.memory, sizes=sizes if peer.memory.sizes else ())
+    assert isinstance(peer.vote_record, Record)
+    return replace(peer.vote_record, sizes=sizes if peer.vote_record.sizes else ())
 
 
 def _counting_for(peer: Peer, sizes: Sizes) -> tuple[int, ...]:
@@ -246,4 +252,4 @@ def all_back(quorum: Quorum, peers: Sequence[Peer]) -> bool:
     Until then, a lost record may be rebuilt without an answer from every voting instance. Afterwards it may not.
     """
     members = [peer for peer in peers if peer.ordinal < quorum.members]
-    return sum(isinstance(peer.memory, Record) for peer in members) == quorum.members - 1
+    return sum(isinstance(peer.vote_record, Record) for peer in members) == quorum.members - 1

@@ -62,25 +62,25 @@ class Act(Enum):
 class Facts:
     """What an agent knows about its own PostgreSQL when it takes a decision.
 
-    whole: no clone or rewind is unfinished. receiving: an upstream is configured, or a walreceiver still runs.
-    following: the epoch of that upstream. replayed: all local WAL is replayed. lsn: the replay LSN, or a primary's
-    flush LSN. flushed: the end of the last complete record in pg_wal, on a standby that has stopped receiving but is
-    still replaying; else None.
+    has_complete_data: no clone or rewind is unfinished. receiving: an upstream is configured, or a walreceiver still
+    runs. following: the epoch of that upstream. replayed: all local WAL is replayed. lsn: the replay LSN, or a
+    primary's flush LSN. flushed: the end of the last complete record in pg_wal, on a standby that has stopped receiving
+    but is still replaying; else None.
 
-    confirming: on a primary, the number of standbys whose replication advanced in the last 3 s. assured: on a streaming
-    standby, the epoch of the primary that has just reported progress. settling: it was promoted so recently that its
-    standbys may still be connecting. voted_for: the epoch of another candidate that has this instance's vote and may be
-    about to win.
+    confirming: on a primary, the number of standbys whose replication advanced in the last 3 s. progressing_epoch: on a
+    streaming standby, the epoch of the primary that has just reported progress. settling: it was promoted so recently
+    that its standbys may still be connecting. voted_for: the epoch of another candidate that has this instance's vote
+    and may be about to win.
     """
 
     primary: bool = False
-    whole: bool = True
+    has_complete_data: bool = True
     receiving: bool = False
     following: Epoch | None = None
     replayed: bool = True
     lsn: int = 0
     confirming: int = 0
-    assured: Epoch | None = None
+    progressing_epoch: Epoch | None = None
     settling: bool = False
     voted_for: Epoch | None = None
     flushed: int | None = None
@@ -98,17 +98,17 @@ NOWHERE = Position(NEVER, 0)
 class Peer:
     """The status that another instance last reported. Instances that did not answer have no `Peer`.
 
-    leads: the epoch in which it runs as primary, once it has written the epoch's row. whole, replayed: as in `Facts`.
+    primary_in_epoch: set only once it has written the epoch's row. has_complete_data, replayed: as in `Facts`.
     receiving: it had an upstream when it reported, so it may have more WAL by now. confirming: the number of voting
     standbys that acknowledge its commits. lsn: a lower bound of its LSN, or 0 if unknown. why_unfit: why it starts no
     election. lost_earlier: it had no vote record already before any of the other statuses was taken.
     """
 
     ordinal: int
-    memory: Memory
-    leads: Epoch | None = None
+    vote_record: Memory
+    primary_in_epoch: Epoch | None = None
     position: Position = NOWHERE
-    whole: bool = True
+    has_complete_data: bool = True
     replayed: bool = True
     receiving: bool = False
     confirming: int = 0
@@ -185,7 +185,7 @@ def consider(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> 
     """
     if isinstance(record, Lost):
         return Silent(record.why)
-    if not facts.whole:
+    if not facts.has_complete_data:
         return Silent("a clone or rewind is unfinished")
     epoch = request.epoch
     granted = epoch == record.promise and epoch in record.holds
@@ -230,8 +230,8 @@ def _why_no_election(quorum: Quorum, facts: Facts, request: Request) -> str | No
     if facts.primary and facts.settling:
         # Otherwise a standby that is late to notice the new primary would depose it.
         return "this instance was promoted moments ago"
-    if facts.assured is not None and facts.assured != request.handoff:
-        return f"the primary of epoch {facts.assured} reports that its standbys acknowledge commits"
+    if facts.progressing_epoch is not None and facts.progressing_epoch != request.handoff:
+        return f"the primary of epoch {facts.progressing_epoch} reports that its standbys acknowledge commits"
     if facts.voted_for is not None and request.handoff is None:
         # Two winners in a row would make clients wait for a second promotion.
         return f"this instance has just voted for epoch {facts.voted_for}"
@@ -246,7 +246,7 @@ def answer(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
         return Refused(f"this instance has since promised epoch {record.promise}", record.highest)
     if facts.primary or facts.receiving:
         return Silent("this instance is still stopping as primary, or still has a walreceiver")
-    if not facts.whole or facts.wal_end is None:
+    if not facts.has_complete_data or facts.wal_end is None:
         return Silent("the end of the local WAL is not known yet")
     return Granted(epoch, position(record, facts.wal_end), newest(record))
 

@@ -43,7 +43,7 @@ class Voter:
         self._lock = threading.RLock()
         self._failpoints = settings.failpoints
         self.record: Memory = UNREAD
-        self.leads: Epoch | None = None
+        self.primary_in_epoch: Epoch | None = None
         self.following: Epoch | None = None
         self.handing_over = False
         self.started_with = settings
@@ -55,7 +55,7 @@ class Voter:
     @property
     def quorum(self) -> Quorum:
         """N and k of this primary's epoch; on a standby, those of the newest epoch in the record."""
-        members = newest(self.record) if self.leads is None else len(self.started_with.members)
+        members = newest(self.record) if self.primary_in_epoch is None else len(self.started_with.members)
         return self._quorum.resized(members or self._quorum.members)
 
     @property
@@ -115,4 +115,4 @@ class Voter:
 
     def stopped(self) -> None:
         """Note that PostgreSQL has stopped: it is not primary, and will restart without an upstream."""
-        self.leads, self.following = None, None
+        self.primary_in_epoch, self.following = None, None

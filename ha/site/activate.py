@@ -33,7 +33,7 @@ def promote(site: SiteState) -> None:
     assert marker is not None
     sealed = [one for one in site.peers().values() if one and one.is_sealed_for(marker)]
     seals = site.record.seal, *(one.seal for one in sealed if is_ancestor(one, site.record))
-    instance.actions.sampler.idle("empty", "promoting the copy")
+    instance.control.sampler.idle("empty", "promoting the copy")
     # From here on the copy leaves the archive's history, so it must never follow that again.
     site.update(copy="")
     drop_unreached(data)
@@ -116,7 +116,7 @@ def use_as_first_data(site: SiteState) -> bool:
         sync_folder(volume.root)
         site.step("the copy becomes the primary")
         return True
-    restoring = instance.actions.restoring
+    restoring = instance.control.restoring
     if record.marker and instance.settings.backup.lineage != NONE and not (restoring and restoring.target):
         # The standby site would replace its copies with the empty cluster.
         raise Unreachable(

@@ -181,9 +181,9 @@ def _is_outvoted(view: View) -> bool:
 def _may_join(view: View, retirement: Retirement) -> bool:
     """Return whether this standby has the retiring primary's last WAL, and no vote of it can elect another primary."""
     me = view.me
-    if not (isinstance(me.memory, Record) and me.in_recovery and _is_prefix(view, retirement)):
+    if not (isinstance(me.vote_record, Record) and me.in_recovery and _is_prefix(view, retirement)):
         return False
-    is_bound = me.memory.floor != retirement.epoch or bool(me.memory.holds)
+    is_bound = me.vote_record.floor != retirement.epoch or bool(me.vote_record.holds)
     return not is_bound and max(me.lsn, me.received) >= retirement.end
 
 
@@ -203,14 +203,14 @@ def _retiring(view: View, retirement: Retirement) -> SiteAction:
 
 def _is_prefix(view: View, retirement: Retirement) -> bool:
     """Return whether this voting instance has only WAL that the retiring primary has, too."""
-    memory = view.me.memory
+    memory = view.me.vote_record
     last = [term.epoch for term in memory.history[-1:]] if isinstance(memory, Record) else []
-    return last == [retirement.epoch] and view.me.whole and view.ordinal < retirement.members
+    return last == [retirement.epoch] and view.me.has_complete_data and view.ordinal < retirement.members
 
 
 def _is_continued(me: NodeStatus, retirement: Retirement) -> bool:
     """Return whether the retiring primary had this data's acknowledged writes. After `ha unlock` it may not have."""
-    if not isinstance(memory := me.memory, Record):
+    if not isinstance(memory := me.vote_record, Record):
         return False
     last = memory.history[-1].epoch if memory.history else NEVER
     # `ha unlock` begins a lineage. An instance records both as soon as it returns, before a clone replaces its data.

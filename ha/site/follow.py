@@ -165,7 +165,7 @@ class Follower:
                 return
 
     def _say(self, note: str) -> None:
-        self._instance.actions.sampler.idle("empty", note)
+        self._instance.control.sampler.idle("empty", note)
 
     def _run_once(self) -> float:
         """Take one step, and return the pause before the next."""

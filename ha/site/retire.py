@@ -98,7 +98,7 @@ def _shut_down(site: SiteState, to: str) -> Retirement | str:
     instance, voter, pgdata = site.instance, site.instance.voter, site.instance.volume.pgdata
     archiving, memory, members = instance.backups.archiving, voter.record, voter.quorum.members
     position, is_broken = archiving.position, archiving.broken
-    if position is None or position.term.epoch != voter.leads or not archiving.is_open:
+    if position is None or position.term.epoch != voter.primary_in_epoch or not archiving.is_open:
         return "this instance is no longer primary, or has not begun to archive"
     if to and is_broken:
         return BROKEN
@@ -106,7 +106,7 @@ def _shut_down(site: SiteState, to: str) -> Retirement | str:
     if not isinstance(memory, Record) or memory.holds or set(sizes_that_count(memory)) - {members}:
         return "an election or a change of postgres.nodes is under way"
     voter.handing_over = True
-    instance.actions.stop("the site retires")
+    instance.control.stop("the site retires")
     if read_control(pgdata)["Database cluster state"] != "shut down":
         return "PostgreSQL did not shut down cleanly"
     _, end = end_of_wal(pgdata, instance.volume.checkpoint())
@@ -170,7 +170,7 @@ def give_up_data(site: SiteState, action: SiteAction) -> None:
     """Remove PGDATA and the vote record, which makes this a standby site's instance. Safe to repeat. Raises OSError."""
     instance, volume, beat = site.instance, site.instance.volume, site.instance.heartbeat.beat
     with instance.voter.locked():
-        instance.actions.stop(action.why)
+        instance.control.stop(action.why)
         if action.record:
             site.update(retirement=action.record.retirement, is_archived=action.record.is_archived)
         if action.do is Do.KEEP and site.record.retirement:

@@ -33,8 +33,8 @@ class Site(SiteState):
         super().__init__(instance, site)
         self._follower = Follower(self)
         instance.site_status = self.status
-        instance.actions.is_barred = lambda: self.is_deposed
-        instance.actions.use_site_copy = partial(activate.use_as_first_data, self)
+        instance.control.is_barred = lambda: self.is_deposed
+        instance.control.use_site_copy = partial(activate.use_as_first_data, self)
         instance.resync.use_site_copy = partial(activate.use_as_clone, self)
 
     def run(self, action: SiteAction) -> str | None:
@@ -51,12 +51,12 @@ class Site(SiteState):
             case Do.SAVE | Do.JOIN if action.record:
                 self.save(action.record)
                 if action.do is Do.JOIN:
-                    instance.actions.stop(action.why)
+                    instance.control.stop(action.why)
                 if action.why:
                     instance.once.last = ""
                     self.step(action.why)
             case Do.STOP:
-                instance.actions.stop(action.why, immediate=True)
+                instance.control.stop(action.why, immediate=True)
                 self.step(f"clients are shut out: {action.why}")
             case Do.RETIRE:
                 return retire.retire(self, action.to)

@@ -151,13 +151,17 @@ class SiteState:
             is_checked=self.is_checked,
             me=me,
             peers=peers,
-            newest_epoch=-1 if primary is None or primary.leads is None else primary.leads,
+            newest_epoch=-1
+            if primary is None or primary.primary_in_epoch is None
+            else primary.primary_in_epoch,
             ordinal=instance.settings.self_member.ordinal,
             members=self._members,
             has_data=not instance.volume.empty,
             is_running=instance.server.running,
-            admits_clients=instance.actions.admission.is_open,
-            can_retire=me.leads is not None and archiving.is_open and archiving.position is not None,
+            admits_clients=instance.control.admission.is_open,
+            can_retire=me.primary_in_epoch is not None
+            and archiving.is_open
+            and archiving.position is not None,
         )
 
     def poll(self) -> float:
@@ -184,7 +188,7 @@ class SiteState:
         is_awaiting = self.is_hurried and self.record.role is Role.STANDBY and not self.record.is_activating
         if is_awaiting and instance.settings.self_member.ordinal == 0:
             return 0.0
-        return MARKERS_S * (1 if instance.actions.primary else len(instance.wanted().instances))
+        return MARKERS_S * (1 if instance.control.primary else len(instance.wanted().instances))
 
     def read_markers(self) -> SiteRecord:
         """Read the markers and claims now, and return the record with the newest. Raises REPOSITORY_ERRORS."""
@@ -197,7 +201,7 @@ class SiteState:
         """Claim the site's name, and have the standby site follow this primary's lineage once it can be restored."""
         instance, record = self.instance, self.heard()
         # Until an instance has data, its installation's ID is provisional, and a restore may yet make it a copy.
-        if not (instance.actions.primary or (record.role is Role.STANDBY and record.copy)):
+        if not (instance.control.primary or (record.role is Role.STANDBY and record.copy)):
             return
         lineage, backups = instance.backups.archiving.lineage, instance.backups.status
         restorable = lineage if backups and backups["last"] else ""

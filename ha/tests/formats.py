@@ -55,8 +55,19 @@ RECORD = Record.from_json(
 )
 MEMORIES: tuple[Memory, ...] = (RECORD, Lost("torn"))
 REPLICAS = (Replica("postgres-2", "streaming", "quorum", 10),)
+# Releases up to 0.15 name these two fields like their JSON keys.
+VOTE_RECORD, EPOCH = (
+    ("memory", "leads") if hasattr(NodeStatus, "leads") else ("vote_record", "primary_in_epoch")
+)
 STATUSES = [
-    NodeStatus("postgres-1", role, timeline=2, lsn=1 << 34, memory=memory, leads=Epoch(7), replicas=REPLICAS)
+    NodeStatus(
+        "postgres-1",
+        role,
+        timeline=2,
+        lsn=1 << 34,
+        replicas=REPLICAS,
+        **{VOTE_RECORD: memory, EPOCH: Epoch(7)},
+    )
     for role in ROLES
     for memory in MEMORIES
 ]
@@ -92,7 +103,10 @@ def understood(folder: Path) -> list[str]:
     statuses = [NodeStatus.from_json(raw) for raw in messages["statuses"]]
     return [
         f"vote.json: {_memory(Store(folder / 'vote.json', QUORUM).read())}",
-        *(f"{s.name} {s.role} {s.lsn} {s.leads} {len(s.replicas)}: {_memory(s.memory)}" for s in statuses),
+        *(
+            f"{s.name} {s.role} {s.lsn} {vars(s)[EPOCH]} {len(s.replicas)}: {_memory(vars(s)[VOTE_RECORD])}"
+            for s in statuses
+        ),
         *(f"request {r.epoch} {r.handoff}" for r in map(request_from_json, messages["requests"])),
         *(f"answer {_answer(a)}" for a in map(answer_from_json, messages["answers"])),
     ]

@@ -123,8 +123,8 @@ class AgentsServer(Server):
             status = read_status("postgres-1", self.real.row(STATUS))
         except psycopg2.Error as error:
             raise QueryFailed(str(error)) from error
-        settled = status.settled or bool(partial_record(self.real.data, status.lsn))
-        return replace(status, settled=settled, system_id=self._volume.system_id())
+        settled = status.has_replayed_all_wal or bool(partial_record(self.real.data, status.lsn))
+        return replace(status, has_replayed_all_wal=settled, system_id=self._volume.system_id())
 
 
 class Cluster:
@@ -136,7 +136,7 @@ class Cluster:
         self.instance = Instance(self.settings, AgentsServer, Others)
         assert isinstance(self.instance.server, AgentsServer)
         self.instance.server.real = self.slow
-        self.actions, self.decider = self.instance.actions, Decider(self.instance)
+        self.control, self.decider = self.instance.control, Decider(self.instance)
         self.history = GENESIS.history
         self.leader: NodeStatus | None = None
 
@@ -154,7 +154,7 @@ class Cluster:
         self.slow.start()
         self.instance.voter.persist(replace(GENESIS, leading=NEVER))
         self._announce(self.old, Epoch(0), confirming=1)
-        self.tick_until(lambda: self.actions.status().streaming and self.slow.sql("SELECT to_regclass('t')"))
+        self.tick_until(lambda: self.control.status().streaming and self.slow.sql("SELECT to_regclass('t')"))
 
     def stream(self, standby: Postgres, primary: Postgres) -> None:
         """Configure a stopped standby that has no agent to stream from `primary`."""
@@ -190,12 +190,12 @@ class Cluster:
         )
         record = Record(epoch, epoch, leading=epoch, history=self.history)
         self.leader = NodeStatus(
-            primary.folder.name, "primary", memory=record, leads=epoch, confirming=confirming
+            primary.folder.name, "primary", vote_record=record, primary_in_epoch=epoch, confirming=confirming
         )
 
     def vote(self, epoch: Epoch) -> Granted:
         """Request the vote of postgres-1 until it is granted."""
-        handler = VoteHandler(self.settings, self.instance.voter, self.actions, self.instance.peers)
+        handler = VoteHandler(self.settings, self.instance.voter, self.control, self.instance.peers)
         granted: Granted = until(lambda: isinstance(a := handler.vote(Request(epoch)), Granted) and a)
         return granted
 
@@ -207,7 +207,7 @@ class Cluster:
             self.instance.watcher.observe(
                 self.settings.member(self.leader.name), self.leader, time.monotonic()
             )
-            self.actions.sampler.query_status()
+            self.control.sampler.query_status()
             self.instance.peers.say = {self.leader.name: self.leader}
             self.decider.tick()
             return true()
@@ -237,7 +237,7 @@ def local_cluster(
         _confine(monkeypatch, servers[1])
         monkeypatch.setenv("PATH", f"{binaries}:{os.environ['PATH']}")
         cluster = Cluster(settings, servers)
-        stack.callback(cluster.actions.ended)
+        stack.callback(cluster.control.ended)
         cluster.begin()
         yield cluster
 

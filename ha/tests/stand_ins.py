@@ -164,11 +164,11 @@ class World:
         """The long operation that the decider has started. `finish_operation` runs it."""
         self.instance = Instance(settings, Postgres, Others, Noted)
         self.instance.back_off = ElectionBackOff(lambda: self.now)
-        server, peers, actions = self.instance.server, self.instance.peers, self.instance.actions
+        server, peers, control = self.instance.server, self.instance.peers, self.instance.control
         assert isinstance(server, Postgres)
         assert isinstance(peers, Others)
-        assert isinstance(actions, Noted)
-        self.postgres, self.others, self.actions = server, peers, actions
+        assert isinstance(control, Noted)
+        self.postgres, self.others, self.control = server, peers, control
         self.decider = Decider(self.instance)
         (settings.volume / "pgdata").mkdir()
         (settings.volume / "pgdata" / "PG_VERSION").write_text("17")
@@ -194,8 +194,8 @@ class World:
 
     def tick(self) -> None:
         """Run the main loop until it would sleep, or has done something to PostgreSQL."""
-        done = len(self.actions.done)
-        while self.decider.tick() == 0 and len(self.actions.done) == done:
+        done = len(self.control.done)
+        while self.decider.tick() == 0 and len(self.control.done) == done:
             pass
 
     def sleep(self, seconds: float) -> None:
@@ -212,4 +212,4 @@ class World:
     def observe(self, says: NodeStatus) -> None:
         """Record a new status of the local PostgreSQL."""
         self.postgres.says = says
-        self.actions.sampler.query_status()
+        self.control.sampler.query_status()

@@ -37,7 +37,7 @@ from ha.quorum.record import Epoch
 from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
 from ha.tests.planted_functions import PLACES
 
-PRIMARY = NodeStatus("postgres-1", "primary", leads=Epoch(4))
+PRIMARY = NodeStatus("postgres-1", "primary", primary_in_epoch=Epoch(4))
 OWNERS_CODE = """
 SET ROLE shop;
 CREATE FUNCTION report(place text) RETURNS int LANGUAGE plpgsql IMMUTABLE

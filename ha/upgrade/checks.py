@@ -72,7 +72,7 @@ def instance_problems(
     me: NodeStatus, others: Answers, wanted: int, needed_bytes: Callable[[DiskSpace | None], int]
 ) -> list[str]:
     """Return why the instances are not ready. `others` are all other instances, read replicas included."""
-    if me.leads is None:
+    if me.primary_in_epoch is None:
         return [f"{me.name} is not the primary"]
     problems = []
     for name, status in {me.name: me, **others}.items():
@@ -80,7 +80,7 @@ def instance_problems(
             problems.append(f"{name} does not respond: wait until `ha status` is healthy")
         elif wanted not in status.majors:
             problems.append(f"the image of {name} has no PostgreSQL {wanted}: wait for the rollout")
-        elif status is not me and not (status.streaming and status.following == me.leads):
+        elif status is not me and not (status.streaming and status.following == me.primary_in_epoch):
             problems.append(f"{name} does not stream from the primary: wait until `ha status` is healthy")
         elif status.corrupt or status.damage or status.paused:
             problems.append(f"{name} has damaged data or has paused its replay: see `ha status`")

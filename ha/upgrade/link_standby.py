@@ -29,9 +29,9 @@ def link_or_clone(instance: Instance, plan: Plan) -> None:
 
 
 def _link(instance: Instance, plan: Plan) -> bool:
-    settings, work = instance.settings, WorkFolder(instance.volume, instance.actions.beat)
+    settings, work = instance.settings, WorkFolder(instance.volume, instance.control.beat)
     archive = CatalogArchive(work)
-    instance.actions.sampler.idle("starting", f"link from {plan.primary}")
+    instance.control.sampler.idle("starting", f"link from {plan.primary}")
     try:
         with closing(connect_to(settings, settings.member(plan.primary))) as session:
             archive.fetch(session)

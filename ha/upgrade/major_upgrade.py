@@ -140,7 +140,7 @@ class MajorUpgrade:
         log.info("upgrade step: %s", name)
         self.progress = self.progress | {"steps": [*self.progress["steps"], name]}
         if self._instance.is_upgrading:
-            self._instance.actions.sampler.idle("stopped", f"upgrade to PostgreSQL {self._new}: {name}")
+            self._instance.control.sampler.idle("stopped", f"upgrade to PostgreSQL {self._new}: {name}")
             self._instance.settings.failpoints.hold("hold-in-upgrade", self._work.beat)
 
     def _check(self, waivers: Waivers) -> dict[str, Any]:
@@ -165,7 +165,7 @@ class MajorUpgrade:
         """Run the quick checks, and create the new version's empty data. Raises UpgradeRefused."""
         instance, me = self._instance, self._instance.status()
         self._step("checking the instances, backups and databases")
-        self._old, self._epoch = me.major, NEVER if me.leads is None else me.leads
+        self._old, self._epoch = me.major, NEVER if me.primary_in_epoch is None else me.primary_in_epoch
         self._deadline = time.monotonic() + CHECK_LIMIT_S
         if why := checks.version_problem(self._old, self._new):
             raise UpgradeRefused(why)
@@ -219,7 +219,7 @@ class MajorUpgrade:
     def _upgrade(self, waivers: Waivers) -> dict[str, Any]:
         """Upgrade this instance, have it elected, and wait until the new version acknowledges writes."""
         instance, checked = self._instance, self._checked
-        if checked is None or checked[0] != instance.voter.leads:
+        if checked is None or checked[0] != instance.voter.primary_in_epoch:
             raise UpgradeRefused("the primary has changed since the check: run the command again")
         self._checked = None
         prepared = self._prepare(waivers)
@@ -263,10 +263,10 @@ class MajorUpgrade:
     def _await_acknowledgement(self) -> None:
         """Wait for enough upgraded standbys. At the time limit, make way for a primary of the old version."""
         instance = self._instance
-        self._epoch = instance.voter.leads or self._epoch
+        self._epoch = instance.voter.primary_in_epoch or self._epoch
         self._step("waiting for a standby to link its files")
         try:
-            self._await(lambda: instance.actions.primary and is_confirmed(instance.status()))
+            self._await(lambda: instance.control.primary and is_confirmed(instance.status()))
         except Abandoned:
             if time.monotonic() > self._deadline:
                 self._make_way()
@@ -278,7 +278,7 @@ class MajorUpgrade:
         with self._holding_data():
             with self._instance.voter.locked():
                 self.holds_data = True
-                self._instance.actions.stop("no standby was upgraded in time", immediate=True)
+                self._instance.control.stop("no standby was upgraded in time", immediate=True)
             while not self._why_stop():
                 self._work.beat()
                 time.sleep(POLL_S)
@@ -303,7 +303,7 @@ class MajorUpgrade:
         """
         instance, work = self._instance, self._work
         with instance.voter.locked():
-            if instance.voter.leads != self._epoch:
+            if instance.voter.primary_in_epoch != self._epoch:
                 raise UpgradeRefused("this instance is no longer primary")
             # The checkpoint and the pause take time. A terminating primary that still runs can switch over.
             if why := self._why_stop():
@@ -311,7 +311,7 @@ class MajorUpgrade:
             log.info("decision upgrade from PostgreSQL %d to %d", self._old, self._new)
             instance.upgrading_until = self._deadline = deadline
             self.holds_data = True
-            instance.actions.stop(f"upgrade to PostgreSQL {self._new}")
+            instance.control.stop(f"upgrade to PostgreSQL {self._new}")
         try:
             self._step("waiting for the standbys to replay the shutdown checkpoint")
             origin = self._await_standbys()
@@ -334,7 +334,7 @@ class MajorUpgrade:
         self._step(f"starting PostgreSQL {major_of(work.pgdata)}")
         with instance.voter.locked():
             assert isinstance(instance.voter.record, Record)
-            instance.actions.start(StartStandby(instance.voter.record))
+            instance.control.start(StartStandby(instance.voter.record))
         return origin
 
     def _await_standbys(self) -> Origin:
@@ -370,9 +370,13 @@ class MajorUpgrade:
         instance = self._instance
         if not instance.server.running:
             raise UpgradeRefused(f"PostgreSQL {self._new} has exited; see the log of {instance.settings.me}")
-        if instance.voter.leads is None and instance.actions.standby and instance.actions.facts().replayed:
+        if (
+            instance.voter.primary_in_epoch is None
+            and instance.control.standby
+            and instance.control.facts().replayed
+        ):
             instance.wake.set()
-        return instance.voter.leads is not None
+        return instance.voter.primary_in_epoch is not None
 
 
 def _attempt(task: Callable[[], list[str] | None], otherwise: str) -> list[str]:

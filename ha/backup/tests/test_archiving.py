@@ -124,7 +124,7 @@ class Primary:
 
     def lead(self) -> None:
         self.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
-        self.voter.leads = FOUR
+        self.voter.primary_in_epoch = FOUR
         self.status = replace(self.status, role="primary")
 
     def confirm(self, lsn: int) -> None:
@@ -287,7 +287,7 @@ def test_a_gap_before_the_last_backup_does_not_block_the_next_primary(primary: P
 
 
 def test_every_instance_keeps_exactly_the_unarchived_wal(primary: Primary) -> None:
-    leader = NodeStatus("postgres-2", "primary", leads=Epoch(2), archived=Segment(4, 2).name)
+    leader = NodeStatus("postgres-2", "primary", primary_in_epoch=Epoch(2), archived=Segment(4, 2).name)
     primary.answers = {"postgres-2": leader, "postgres-0": None}
     primary.archiving.run_once()
     assert primary.kept == ""
@@ -336,7 +336,7 @@ def test_a_new_primary_does_not_report_the_archive_of_its_earlier_data(primary):
     assert primary.archiving.reported is None
     primary.archiving.run_once()
     assert primary.archiving.reported == Segment(1, 1)
-    primary.voter.leads = None
+    primary.voter.primary_in_epoch = None
     shutil.rmtree(primary.wal)
     primary.archiving.run_once()
     assert primary.archiving.reported is None
@@ -351,7 +351,7 @@ def test_a_term_ends_also_during_the_back_off_after_a_failed_upload(primary):
     (primary.wal / Segment(6, 2).name).touch()
     primary.archiving.tick()
     assert primary.archiving.error
-    primary.voter.leads = None
+    primary.voter.primary_in_epoch = None
     primary.archiving.tick()
     assert (primary.archiving.term, primary.archiving.lineage) == (None, "")
 
@@ -379,7 +379,7 @@ def test_a_restore_ends_the_term_also_if_an_upload_has_blocked_all_the_while(pri
 def test_the_wal_of_a_backlog_is_no_longer_kept_once_the_data_is_given_up(primary):
     opened(primary)
     primary.confirm(100 * SEGMENT_BYTES)
-    backlog, primary.voter.leads = primary.kept, None
+    backlog, primary.voter.primary_in_epoch = primary.kept, None
     primary.status = NodeStatus("postgres-1", "stopped")
     primary.archiving.tick()
     assert primary.kept == backlog == "wal_keep_size = '1792MB'"
@@ -390,7 +390,7 @@ def test_the_wal_of_a_backlog_is_no_longer_kept_once_the_data_is_given_up(primar
 
 def test_a_former_primary_forgets_its_stanza(primary: Primary) -> None:
     opened(primary)
-    primary.voter.leads = None
+    primary.voter.primary_in_epoch = None
     primary.archiving.run_once()
     assert (primary.archiving.term, primary.archiving.lineage) == (None, "")
 
@@ -526,7 +526,7 @@ def test_a_restarted_agent_keeps_all_wal_until_it_knows_where_the_archive_ends(p
     assert primary.kept == "wal_keep_size = '1024MB'"
     primary.status = replace(primary.status, lsn=60 * SEGMENT_BYTES)
     assert primary.kept == "wal_keep_size = '1280MB'"
-    leader = NodeStatus("postgres-2", "primary", leads=Epoch(2), archived=Segment(59, 2).name)
+    leader = NodeStatus("postgres-2", "primary", primary_in_epoch=Epoch(2), archived=Segment(59, 2).name)
     primary.answers = {"postgres-2": leader}
     primary.archiving.run_once()
     assert primary.kept == ""
@@ -538,7 +538,7 @@ def test_the_last_position_outlasts_the_primary_until_it_follows_another(primary
     assert primary.archiving.last_position is None, "no standby has acknowledged the epoch"
     opened(primary)
     position, record = primary.archiving.position, primary.voter.record
-    primary.voter.leads = None
+    primary.voter.primary_in_epoch = None
     for _ in range(2):
         primary.archiving.run_once()
         assert primary.archiving.last_position == position is not None

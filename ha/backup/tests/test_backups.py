@@ -36,7 +36,7 @@ class Primary:
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         settings = replace(world.instance.settings, backup=backup_settings("volume"))
         self.voter = world.instance.voter
-        self.voter.leads = FOUR
+        self.voter.primary_in_epoch = FOUR
         self.declared = asdict(settings.backup)
         self.backups = Backups(
             settings,
@@ -230,7 +230,7 @@ def test_a_failed_listing_is_cleared_by_the_next_successful_one(world: World, pr
 def test_a_backup_is_abandoned_when_another_instance_becomes_primary(primary: Primary) -> None:
     def depose(unwanted: Callable[[], str | None]) -> None:
         assert unwanted() is None
-        primary.voter.leads = None
+        primary.voter.primary_in_epoch = None
         raise Abandoned(str(unwanted()))
 
     primary.ends = depose
@@ -242,7 +242,7 @@ def test_the_back_off_and_the_error_end_with_the_term(primary: Primary) -> None:
     primary.backups._record_failure("no route to the bucket")
     primary.backups.run_once()
     assert primary.calls == []
-    for primary.voter.leads in (None, FOUR):
+    for primary.voter.primary_in_epoch in (None, FOUR):
         primary.backups.run_once()
         assert primary.backups.status["error"] == ""
     assert len(primary.calls) == 1

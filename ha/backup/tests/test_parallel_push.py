@@ -125,7 +125,7 @@ def test_the_first_segment_of_an_archive_is_uploaded_alone(primary):
     """A hole before the first stored segment could not be told from the archive's beginning."""
     primary.fail_over()
     primary.tool.there, primary.during = Stanza(LINEAGE), refuse(6)
-    primary.archiving.term = primary.archiving._begin(primary.voter.leads, primary.look)
+    primary.archiving.term = primary.archiving._begin(primary.voter.primary_in_epoch, primary.look)
     with pytest.raises(CommandFailed):
         primary.archive(41)
     assert list(primary.started) == [6]
@@ -141,14 +141,14 @@ def test_the_first_segment_after_a_gap_is_uploaded_alone(primary):
 
 
 def test_a_former_primary_starts_no_further_upload(primary):
-    primary.during = lambda number: setattr(primary.voter, "leads", None)
+    primary.during = lambda number: setattr(primary.voter, "primary_in_epoch", None)
     primary.archive(41)
     assert max(primary.started) < 6 + WINDOW
 
 
 @pytest.mark.parametrize(
     "other",
-    [NodeStatus("postgres-2", "standby"), replace(STANDBYS["postgres-2"], leads=Epoch(3)), None],
+    [NodeStatus("postgres-2", "standby"), replace(STANDBYS["postgres-2"], primary_in_epoch=Epoch(3)), None],
     ids=["an earlier release", "a former primary", "never seen"],
 )
 def test_uploads_are_serial_unless_every_standby_would_fill_holes(primary, other):

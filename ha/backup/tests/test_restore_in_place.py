@@ -37,7 +37,7 @@ def test_the_old_data_is_kept_aside_and_the_instance_looks_new(
     world: World, in_place_restore: InPlaceRestore
 ) -> None:
     in_place_restore.stop()
-    assert world.actions.done == ["stop: the cluster is being restored"]
+    assert world.control.done == ["stop: the cluster is being restored"]
     before = time.monotonic()
     assert in_place_restore.begin(TARGET) is None
     assert world.others._since >= before
@@ -76,9 +76,9 @@ def test_postgresql_stays_down_between_the_steps_for_a_limited_time(
     world: World, in_place_restore: InPlaceRestore
 ) -> None:
     in_place_restore.stop()
-    before = list(world.actions.done)
+    before = list(world.control.done)
     world.tick()
-    assert world.actions.done == before
+    assert world.control.done == before
     world.sleep(HOLD_S + 1)
     assert not in_place_restore.holds
     assert in_place_restore.begin(TARGET) is not None

@@ -242,7 +242,7 @@ def test_the_warnings_follow_the_repository(small_volume, repository, world, mon
     back_up("full")
     settings = replace(world.instance.settings, backup=backup_settings("volume"))
     backups, voter = world.instance.backups, world.instance.voter
-    backups._settings, backups._schedule, voter.leads = settings, settings.backup, Epoch(0)
+    backups._settings, backups._schedule, voter.primary_in_epoch = settings, settings.backup, Epoch(0)
     archiving, first = backups.archiving, tool.stanza(LINEAGE).backups[0]
     archiving.tool, archiving.term = tool, ArchiveTerm(Epoch(0), 1, (), 0)
     archiving.lineage, archiving.is_open, archiving.archived = LINEAGE, True, tool.stanza(LINEAGE).last

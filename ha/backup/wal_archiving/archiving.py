@@ -179,7 +179,7 @@ class Archiving:
 
     def is_current(self, term: ArchiveTerm) -> bool:
         """Return whether that term still lasts. An upload may block for longer than a whole restore takes."""
-        return self._voter.leads == term.epoch and self._server.pids == term.postmaster
+        return self._voter.primary_in_epoch == term.epoch and self._server.pids == term.postmaster
 
     @property
     def position(self) -> ArchivePosition | None:
@@ -205,7 +205,7 @@ class Archiving:
     @property
     def reported(self) -> Segment | None:
         """The archive's end for the status. A new primary reports none, because its lineage may be another one."""
-        if self._voter.leads is None:
+        if self._voter.primary_in_epoch is None:
             return self.archived
         position = self.position
         return position.archived if position and self.is_current(position.term) else None
@@ -237,7 +237,7 @@ class Archiving:
         """Have PostgreSQL keep its WAL, and archive what is due; back off after a failure."""
         self._keep_wal()
         # Notice the end of a term during a back-off too: after a restore, the next one may have the same epoch.
-        if time.monotonic() < self._not_before and self._voter.leads is not None:
+        if time.monotonic() < self._not_before and self._voter.primary_in_epoch is not None:
             return
         try:
             self.run_once()
@@ -263,7 +263,7 @@ class Archiving:
 
     def run_once(self) -> None:
         """Archive what is due. Raises CommandFailed, psycopg2.Error, SettingsError, OSError and ValueError."""
-        epoch, listed = self._voter.leads, self._voter.started_with
+        epoch, listed = self._voter.primary_in_epoch, self._voter.started_with
         if epoch is None:
             if self.term:
                 self._ended_at = self._unbroken_position
@@ -308,7 +308,7 @@ class Archiving:
         """Return how many segments may be uploaded at once. Any voting instance may have to continue the archive."""
         for name, answer in self._answers().items():
             # An agent of an earlier release would not fill holes. It reports `archived` only while it is primary.
-            if answer and answer.leads is None:
+            if answer and answer.primary_in_epoch is None:
                 self._fills_holes[name] = bool(answer.archived)
         is_safe = all(self._fills_holes.get(peer.name) for peer in self._voter.peers)
         return WINDOW if is_safe and self._is_flowing and not self.is_lost else 1

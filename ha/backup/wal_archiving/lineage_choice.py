@@ -120,5 +120,9 @@ class LineageChoice:
     def _record_in_vote(self, lineage: str, term: ArchiveTerm) -> None:
         with self._voter.locked():
             memory = self._voter.record
-            if self._voter.leads == term.epoch and isinstance(memory, Record) and memory.lineage != lineage:
+            if (
+                self._voter.primary_in_epoch == term.epoch
+                and isinstance(memory, Record)
+                and memory.lineage != lineage
+            ):
                 self._voter.persist(replace(memory, lineage=lineage))

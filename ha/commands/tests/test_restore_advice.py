@@ -13,7 +13,7 @@ from ha.quorum.record import Record
 
 OURS, COPY = "20261218-210405-3f9c", "20261224-000000-c0c0"
 AT = datetime(2026, 12, 20, tzinfo=UTC)
-ME = NodeStatus("postgres-1", "standby", 2, 1000, memory=Record(lineage=OURS))
+ME = NodeStatus("postgres-1", "standby", 2, 1000, vote_record=Record(lineage=OURS))
 ALONE = {"postgres-0": None, "postgres-1": ME, "postgres-2": None}
 
 

@@ -23,7 +23,9 @@ from ha.quorum.vote_record import quorum_of
 from ha.tests.local_http import serving
 
 SETTINGS = Settings.parse(RAW, Secrets(read_token="read", peer_token="peer"), me="postgres-0")
-MINE = NodeStatus("postgres-0", "standby", 2, 100, settled=True, memory=Record(Epoch(4), Epoch(4)))
+MINE = NodeStatus(
+    "postgres-0", "standby", 2, 100, has_replayed_all_wal=True, vote_record=Record(Epoch(4), Epoch(4))
+)
 GONE = {"name": "postgres-1", "error": "no answer in 2 s"}
 
 
@@ -105,7 +107,7 @@ def test_unlock_is_refused_if_an_ordinary_election_is_possible(
 def test_an_instance_with_an_unknown_position_must_be_excluded_by_name(
     agent: Agent, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    agent.accounts[1] = replace(MINE, name="postgres-1", role="stopped", settled=False).to_json()
+    agent.accounts[1] = replace(MINE, name="postgres-1", role="stopped", has_replayed_all_wal=False).to_json()
     assert agent.run(yes=True) == 1
     assert "give up the writes that only it has (--without postgres-1)" in capsys.readouterr().err
     assert agent.run(yes=True, without=["postgres-7"]) == 1
@@ -120,9 +122,9 @@ def test_an_instance_with_an_unknown_position_must_be_excluded_by_name(
 
 def test_the_table_shows_the_vote_record_and_position_of_every_instance() -> None:
     fake = {
-        "postgres-0": replace(MINE, memory=Record(Epoch(7), Epoch(4), frozenset({Epoch(7)}))),
+        "postgres-0": replace(MINE, vote_record=Record(Epoch(7), Epoch(4), frozenset({Epoch(7)}))),
         "postgres-1": None,
-        "postgres-2": NodeStatus("postgres-2", "empty", memory=Lost("there is none", blank=True)),
+        "postgres-2": NodeStatus("postgres-2", "empty", vote_record=Lost("there is none", blank=True)),
     }
     page = io.StringIO()
     unlock.render_records(fake, {"postgres-1": GONE}, Console(file=page, width=140))
@@ -159,7 +161,7 @@ def test_an_unparsable_status_counts_as_unreachable() -> None:
 
 
 RECORD = Record(Epoch(4), Epoch(4), history=(Term(Epoch(4), 0, 2),))
-OTHER = replace(MINE, name="postgres-1", memory=RECORD)
+OTHER = replace(MINE, name="postgres-1", vote_record=RECORD)
 
 
 @pytest.mark.parametrize(
@@ -168,7 +170,7 @@ OTHER = replace(MINE, name="postgres-1", memory=RECORD)
         pytest.param(None, "postgres-0 -- ha unlock", id="no quorum"),
         pytest.param(OTHER, None, id="a quorum"),
         pytest.param(replace(OTHER, damage="base/4"), None, id="a damaged standby that is not ahead"),
-        pytest.param(replace(OTHER, role="starting", settled=False), None, id="a cold start"),
+        pytest.param(replace(OTHER, role="starting", has_replayed_all_wal=False), None, id="a cold start"),
         pytest.param(replace(OTHER, role="stopped", upgrading=True), None, id="a major upgrade"),
         pytest.param(replace(OTHER, lsn=101, damage="x", streaming=True), None, id="an unreachable primary"),
         pytest.param(replace(OTHER, role="primary"), None, id="a promotion is under way"),
@@ -181,7 +183,7 @@ OTHER = replace(MINE, name="postgres-1", memory=RECORD)
 )
 def test_the_status_names_the_command_only_if_no_election_can_succeed(other, command):
     nodes = [
-        replace(MINE, memory=RECORD).to_json(),
+        replace(MINE, vote_record=RECORD).to_json(),
         other.to_json() if other else GONE,
         {**GONE, "name": "postgres-2"},
     ]
@@ -189,19 +191,23 @@ def test_the_status_names_the_command_only_if_no_election_can_succeed(other, com
     assert advice[-1].endswith(command) if command else not advice
 
 
-EMPTY = NodeStatus("", "empty", whole=False, memory=Lost("none", blank=True))
-REWINDING = replace(EMPTY, role="stopped", memory=MINE.memory)
+EMPTY = NodeStatus("", "empty", has_complete_data=False, vote_record=Lost("none", blank=True))
+REWINDING = replace(EMPTY, role="stopped", vote_record=MINE.vote_record)
 
 
 @pytest.mark.parametrize(
     ("first", "second", "is_advised"),
     [
         pytest.param(REWINDING, EMPTY, True, id="the last data is half rewound"),
-        pytest.param(EMPTY, replace(EMPTY, memory=Record(Epoch(0))), True, id="a clone has lost its source"),
+        pytest.param(
+            EMPTY, replace(EMPTY, vote_record=Record(Epoch(0))), True, id="a clone has lost its source"
+        ),
         pytest.param(EMPTY, EMPTY, False, id="a new cluster"),
-        pytest.param(replace(EMPTY, memory=Record(Epoch(0))), EMPTY, False, id="initdb is retried"),
+        pytest.param(replace(EMPTY, vote_record=Record(Epoch(0))), EMPTY, False, id="initdb is retried"),
         pytest.param(replace(REWINDING, role="starting"), EMPTY, False, id="a clone is being verified"),
-        pytest.param(REWINDING, replace(REWINDING, whole=True), False, id="complete data is down"),
+        pytest.param(
+            REWINDING, replace(REWINDING, has_complete_data=True), False, id="complete data is down"
+        ),
         pytest.param(REWINDING, None, False, id="an instance does not answer"),
     ],
 )

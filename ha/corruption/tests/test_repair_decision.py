@@ -31,8 +31,13 @@ def cluster(*changes):
     """Return the statuses of the primary postgres-0 and two standbys, with these changes. None does not answer."""
     memory = Record(EPOCH, EPOCH)
     statuses = [
-        NodeStatus(P0, "primary", memory=memory, leads=EPOCH, confirming=2, replicas=REPLICAS),
-        *(NodeStatus(name, "standby", memory=memory, following=EPOCH, streaming=True) for name in (P1, P2)),
+        NodeStatus(
+            P0, "primary", vote_record=memory, primary_in_epoch=EPOCH, confirming=2, replicas=REPLICAS
+        ),
+        *(
+            NodeStatus(name, "standby", vote_record=memory, following=EPOCH, streaming=True)
+            for name in (P1, P2)
+        ),
     ]
     return {
         status.name: None if change is None else replace(status, **change)
@@ -81,7 +86,7 @@ def test_the_next_step_of_a_repair(name, changes, attempts, expected):
         (({}, {}, FRESH), True, [P0, P2, P1, BACKUP]),
         ((BAD, {}, BAD), True, [P1, BACKUP, P0]),
         ((BAD, None, {"streaming": False}), False, [P0]),
-        (({}, {"paused": True}, {"memory": Record(Epoch(17), Epoch(17))}), True, [P0, BACKUP]),
+        (({}, {"paused": True}, {"vote_record": Record(Epoch(17), Epoch(17))}), True, [P0, BACKUP]),
     ],
 )
 def test_the_order_of_a_clones_sources(changes, has_backups, expected):

@@ -192,7 +192,7 @@ def test_a_clone_falls_back_and_has_every_write_of_the_primary(
     until(lambda: not standby.sql("SELECT count(*) FROM pg_stat_wal_receiver"))
     primary.sql("CREATE TABLE only_on_the_primary AS SELECT 7")
     statuses = cluster({}, None, {} if source == P2 else None)
-    statuses[P0] = replace(statuses[P0], memory=replace(statuses[P0].memory, lineage=LINEAGE))
+    statuses[P0] = replace(statuses[P0], vote_record=replace(statuses[P0].vote_record, lineage=LINEAGE))
     copy, tried, scanned = new_clone(settings, statuses)
     volume = copy.volume
     if source is None:

@@ -11,7 +11,7 @@ from ha.node.api import readiness
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
 
-HEALTHY = NodeStatus("postgres-0", "primary", leads=Epoch(3))
+HEALTHY = NodeStatus("postgres-0", "primary", primary_in_epoch=Epoch(3))
 CORRUPT = replace(HEALTHY, corrupt=("shop.public.orders",), suspect=("database crm",))
 
 

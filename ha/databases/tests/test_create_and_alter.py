@@ -26,7 +26,7 @@ from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
 from ha.tests.local_postgres import Postgres
 
-PRIMARY = NodeStatus("postgres-1", "primary", leads=Epoch(4))
+PRIMARY = NodeStatus("postgres-1", "primary", primary_in_epoch=Epoch(4))
 ODD = "o'd\"d %s {} -é"
 """A name and a password that need every kind of quoting."""
 DECLARED = Declared(
@@ -123,7 +123,7 @@ def test_each_application_logs_in_to_its_own_database_only(world: World) -> None
         "database shop, extension no_such: is not in the image; name its Debian package in postgres.packages"
     )
     assert world.databases.problems == (why,)
-    world.databases.follow(replace(PRIMARY, role="standby", leads=None))
+    world.databases.follow(replace(PRIMARY, role="standby", primary_in_epoch=None))
     assert world.databases.problems == ()
 
 

@@ -10,8 +10,8 @@ from ha.postgres import repmgr
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import GENESIS
 
-PRIMARY = NodeStatus("postgres-1", "primary", memory=GENESIS, leads=GENESIS.leading)
-STANDBY = replace(PRIMARY, role="standby", leads=None, streaming=True, receiving_from="postgres-0")
+PRIMARY = NodeStatus("postgres-1", "primary", vote_record=GENESIS, primary_in_epoch=GENESIS.leading)
+STANDBY = replace(PRIMARY, role="standby", primary_in_epoch=None, streaming=True, receiving_from="postgres-0")
 
 
 @pytest.mark.parametrize(

@@ -53,7 +53,7 @@ def test_a_verifier_with_too_few_iterations_matches_but_is_not_accepted() -> Non
     assert not fits_verifier("plain", CHEAP, ITERATIONS)
 
 
-PRIMARY = NodeStatus("postgres-1", "primary", leads=Epoch(4))
+PRIMARY = NodeStatus("postgres-1", "primary", primary_in_epoch=Epoch(4))
 STANDBY = NodeStatus("postgres-1", "standby", streaming=True, receiving_from="postgres-0")
 
 
@@ -90,10 +90,10 @@ def world(settings: Settings) -> World:
 
 def test_the_primary_sets_the_passwords_in_each_epoch_and_after_each_change(world: World) -> None:
     for leads in (4, 4, 6):
-        world.passwords.follow(replace(PRIMARY, leads=Epoch(leads)))
+        world.passwords.follow(replace(PRIMARY, primary_in_epoch=Epoch(leads)))
     world.change("new")
     for _ in range(2):
-        world.passwords.follow(replace(PRIMARY, leads=Epoch(6)))
+        world.passwords.follow(replace(PRIMARY, primary_in_epoch=Epoch(6)))
     # Once all passwords are set, any other password was set manually and gets no grace period.
     assert world.given == ["plain to members", "plain", "plain to members", "new to members", "new"]
 
@@ -106,7 +106,7 @@ def test_clients_get_a_minute_to_learn_their_password(world: World, monkeypatch:
     assert world.given == ["plain to members", "plain to members", "plain", "plain"]
 
 
-@pytest.mark.parametrize("me", [STANDBY, replace(PRIMARY, leads=None)])
+@pytest.mark.parametrize("me", [STANDBY, replace(PRIMARY, primary_in_epoch=None)])
 def test_only_the_primary_sets_passwords(world: World, me: NodeStatus) -> None:
     world.change("new")
     world.passwords.follow(me)

@@ -14,17 +14,17 @@ from ha.tests.stand_ins import World
 
 FOUR, SIX = Epoch(4), Epoch(6)
 LEADING = Record(FOUR, FOUR, leading=FOUR)
-FOLLOWER = NodeStatus("postgres-0", "standby", streaming=True, memory=Record(FOUR, FOUR))
-BOUND_ELSEWHERE = replace(FOLLOWER, memory=Record(SIX, FOUR, frozenset({SIX})))
-NEWER = replace(FOLLOWER, role="primary", memory=Record(SIX, SIX, leading=SIX), leads=SIX)
+FOLLOWER = NodeStatus("postgres-0", "standby", streaming=True, vote_record=Record(FOUR, FOUR))
+BOUND_ELSEWHERE = replace(FOLLOWER, vote_record=Record(SIX, FOUR, frozenset({SIX})))
+NEWER = replace(FOLLOWER, role="primary", vote_record=Record(SIX, SIX, leading=SIX), primary_in_epoch=SIX)
 
 
 @pytest.fixture(autouse=True)
 def primary(world: World) -> None:
     world.remember(LEADING)
-    world.actions.run_as_primary()
-    world.instance.voter.leads = FOUR
-    world.observe(NodeStatus("postgres-1", "primary", lsn=100, settled=True))
+    world.control.run_as_primary()
+    world.instance.voter.primary_in_epoch = FOUR
+    world.observe(NodeStatus("postgres-1", "primary", lsn=100, has_replayed_all_wal=True))
 
 
 def ticks(world: World, seconds: float) -> list[str]:
@@ -33,7 +33,7 @@ def ticks(world: World, seconds: float) -> list[str]:
     while world.now <= until and world.postgres.up:
         world.tick()
         world.sleep(0.25)
-    return world.actions.done
+    return world.control.done
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_when_a_primary_steps_down(
     why: str | None,
 ) -> None:
     world.others.say["postgres-0"] = heard
-    world.actions.confirmed.standbys = confirming
+    world.control.confirmed.standbys = confirming
     if why is None or after_s is None:
         assert ticks(world, 20) == []
         return
@@ -68,31 +68,31 @@ def test_when_a_primary_steps_down(
 
 
 def test_an_unfinished_promotion_is_finished_before_clients_are_admitted(world: World) -> None:
-    world.instance.voter.leads = None
+    world.instance.voter.primary_in_epoch = None
     world.tick()
-    assert world.actions.done == ["finish the promotion"]
-    assert not world.actions.admission.is_open
+    assert world.control.done == ["finish the promotion"]
+    assert not world.control.admission.is_open
 
 
 @pytest.mark.parametrize("confirming", [0, 1])
 def test_clients_are_admitted_once_a_standby_acknowledges(world: World, confirming: int) -> None:
     world.others.say["postgres-0"] = FOLLOWER
-    world.actions.confirmed.standbys = confirming
+    world.control.confirmed.standbys = confirming
     world.tick()
-    assert world.actions.admission.is_open is bool(confirming)
+    assert world.control.admission.is_open is bool(confirming)
 
 
 def test_a_forced_primary_is_not_fenced_until_the_other_instances_are_back(world: World) -> None:
     world.remember(replace(LEADING, forced=FOUR))
-    world.actions.confirmed.standbys = 0
+    world.control.confirmed.standbys = 0
     assert ticks(world, 20) == []
-    world.actions.confirmed.standbys = 1
+    world.control.confirmed.standbys = 1
     for name in ("postgres-0", "postgres-2"):
         world.others.say[name] = replace(FOLLOWER, name=name)
     world.tick()
     assert world.instance.voter.record == LEADING
     world.others.say = dict.fromkeys(world.others.say)
-    world.actions.confirmed.standbys = 0
+    world.control.confirmed.standbys = 0
     assert len(ticks(world, 20)) == 1
 
 
@@ -110,7 +110,7 @@ def test_statuses_from_instances_that_it_cannot_reach_keep_no_primary_up(
 ):
     world.others.say = {name: replace(FOLLOWER, name=name) for name in ("postgres-0", "postgres-2")}
     world.others.names_at = lambda _: frozenset(unreached)
-    world.actions.confirmed.standbys = confirming
+    world.control.confirmed.standbys = confirming
     assert bool(ticks(world, 20)) is is_fenced
 
 
@@ -153,7 +153,7 @@ def test_a_deposed_primary_is_killed_while_the_loop_is_blocked(
 
 def test_housekeeping_waits_for_standbys_to_acknowledge_but_not_for_ever(world: World) -> None:
     def is_held_after(seconds: float, confirming: int) -> bool:
-        world.actions.confirmed.standbys = confirming
+        world.control.confirmed.standbys = confirming
         ticks(world, seconds)
         return world.now < world.instance.pace.failover_until
 

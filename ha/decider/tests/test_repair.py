@@ -11,9 +11,9 @@ from ha.quorum.record import Record
 def test_a_standby_is_recloned_after_a_verification_and_only_a_few_times(world, monkeypatch):
     instance, asked = world.instance, []
     world.others.say = cluster({}, BAD, {})
-    me = replace(world.others.say.pop(P1), memory=Record(EPOCH, EPOCH))
+    me = replace(world.others.say.pop(P1), vote_record=Record(EPOCH, EPOCH))
     world.observe(me)
-    world.actions.admission.publish(EPOCH, is_open=True)
+    world.control.admission.publish(EPOCH, is_open=True)
     world.others.reply = lambda name, body: asked.append(name)
     monkeypatch.setattr(instance, "status", lambda: me)
     monkeypatch.setattr(instance, "checksum_scan", me)
@@ -27,11 +27,11 @@ def test_a_standby_is_recloned_after_a_verification_and_only_a_few_times(world, 
             world.sleep(1)
 
     run(8)
-    assert (asked, world.actions.done) == (["postgres-0", "postgres-2"], [])
+    assert (asked, world.control.done) == (["postgres-0", "postgres-2"], [])
     world.others.say["postgres-2"] = replace(world.others.say["postgres-2"], verified_ago_s=1.0)
     run(RECLONE_SETTLE_S)
-    assert world.actions.done == []
+    assert world.control.done == []
     for _ in range(MAX_ATTEMPTS + 1):
         run(RECLONE_SETTLE_S + 2)
-    assert world.actions.done == ["stop: clone from postgres-0"] * MAX_ATTEMPTS
-    assert SUSPENDED in world.actions.status().note
+    assert world.control.done == ["stop: clone from postgres-0"] * MAX_ATTEMPTS
+    assert SUSPENDED in world.control.status().note

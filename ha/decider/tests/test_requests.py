@@ -51,7 +51,7 @@ def test_a_standby_answers(world, ask, request_, primary, why):
     world.hear("postgres-2", primary)
     reply = ask(request_).result()
     assert why in reply.why
-    assert reply.succeeded is why.startswith("promoted") is bool(world.actions.done)
+    assert reply.succeeded is why.startswith("promoted") is bool(world.control.done)
 
 
 @pytest.mark.parametrize(
@@ -94,8 +94,8 @@ def test_a_withdrawn_request_is_not_carried_out(world):
 
 def test_one_long_operation_runs_at_a_time(world, ask):
     world.remember(LEADING)
-    world.actions.run_as_primary()
-    world.instance.voter.leads, world.instance.voter.following = FOUR, None
+    world.control.run_as_primary()
+    world.instance.voter.primary_in_epoch, world.instance.voter.following = FOUR, None
     world.observe(NodeStatus("postgres-1", "primary"))
     world.instance.switchover.run = lambda to, **_: ElectionResult(Epoch(6), f"{to} is primary")
     first = ask(SwitchoverRequest("postgres-0"))
@@ -112,8 +112,8 @@ def test_one_long_operation_runs_at_a_time(world, ask):
 
 def test_an_operation_whose_thread_cannot_start_is_refused_and_frees_the_slot(world, ask, monkeypatch):
     world.remember(LEADING)
-    world.actions.run_as_primary()
-    world.instance.voter.leads, world.instance.voter.following = FOUR, None
+    world.control.run_as_primary()
+    world.instance.voter.primary_in_epoch, world.instance.voter.following = FOUR, None
     thread = Mock(start=Mock(side_effect=RuntimeError("can't start new thread")))
     monkeypatch.setattr("ha.decider.executor.threading.Thread", lambda **_: thread)
     for request in (SwitchoverRequest(None), *[Upgrade()] * 3):

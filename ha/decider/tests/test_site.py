@@ -26,12 +26,12 @@ def site(world):
 @pytest.mark.parametrize(("record", "admits"), [(ACTIVE, True), (DEPOSED, False)])
 def test_a_deposed_site_admits_no_client(world, site, record, admits):
     site.save(record)
-    world.instance.actions.admission.reset({})
+    world.instance.control.admission.reset({})
     world.observe(replace(ME, received=ME.lsn))
     world.hear("postgres-2", LEADER)
     world.tick()
-    assert world.instance.actions.admission.is_open is admits
-    assert world.instance.actions.is_barred() is not admits
+    assert world.instance.control.admission.is_open is admits
+    assert world.instance.control.is_barred() is not admits
 
 
 @pytest.mark.parametrize(("role", "is_done"), [(Role.ACTIVE, True), (Role.STANDBY, False)])

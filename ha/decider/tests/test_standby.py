@@ -22,21 +22,30 @@ from ha.quorum.timeline import RejoinMethod
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY, World
 
 SIX = Epoch(6)
-ME = NodeStatus("postgres-1", "standby", lsn=101, settled=True, streaming=True, receiving_from="postgres-2")
-OTHER = NodeStatus("postgres-0", "standby", lsn=100, settled=True, memory=BOUND, following=FIVE)
+ME = NodeStatus(
+    "postgres-1", "standby", lsn=101, has_replayed_all_wal=True, streaming=True, receiving_from="postgres-2"
+)
+OTHER = NodeStatus(
+    "postgres-0", "standby", lsn=100, has_replayed_all_wal=True, vote_record=BOUND, following=FIVE
+)
 AHEAD = replace(OTHER, lsn=102)
-STANDS = replace(OTHER, memory=replace(BOUND, promise=SIX, asking=SIX, holds=frozenset({SIX})))
+STANDS = replace(OTHER, vote_record=replace(BOUND, promise=SIX, asking=SIX, holds=frozenset({SIX})))
 CLONED = replace(GENESIS, leading=NEVER)
 LEADER = NodeStatus(
-    "postgres-2", "primary", memory=replace(BOUND, leading=FIVE), leads=FIVE, confirming=1, lsn=101
+    "postgres-2",
+    "primary",
+    vote_record=replace(BOUND, leading=FIVE),
+    primary_in_epoch=FIVE,
+    confirming=1,
+    lsn=101,
 )
-DOWN = replace(LEADER, role="stopped", leads=None)
+DOWN = replace(LEADER, role="stopped", primary_in_epoch=None)
 SWITCHOVER = replace(DOWN, handing_over=True)
 NEWER = replace(
     OTHER,
     role="primary",
-    memory=replace(BOUND, promise=SIX, floor=SIX, leading=SIX, history=(*HISTORY, Term(SIX, 101, 3))),
-    leads=SIX,
+    vote_record=replace(BOUND, promise=SIX, floor=SIX, leading=SIX, history=(*HISTORY, Term(SIX, 101, 3))),
+    primary_in_epoch=SIX,
     confirming=1,
 )
 
@@ -56,13 +65,13 @@ def following(world: World) -> None:
 def ticks(world: World, seconds: float, says: NodeStatus, primary: Any, step_s: float = 0.05) -> list[str]:
     """Tick for so many seconds with this local status and this status of the primary, and return the actions taken."""
     until = world.now + seconds
-    while world.now < until and not world.actions.done:
+    while world.now < until and not world.control.done:
         world.observe(says)
         world.hear("postgres-2", primary)
         world.tick()
         # Long waits take large steps, except for their last second.
         world.sleep(0.5 if seconds >= 10 and until - world.now > 1 else step_s)
-    return world.actions.done
+    return world.control.done
 
 
 ALONE = replace(ME, streaming=False, receiving_from=None)
@@ -128,14 +137,24 @@ def test_standbys_take_turns_when_replication_from_a_silent_primary_times_out(
 @pytest.mark.parametrize(
     ("memory", "other", "is_restarted"),
     [
-        pytest.param(GENESIS, NodeStatus("postgres-0", "empty", whole=False), True, id="an empty peer"),
         pytest.param(
-            GENESIS, replace(OTHER, role="empty", whole=False, memory=CLONED), True, id="a cloning peer"
+            GENESIS, NodeStatus("postgres-0", "empty", has_complete_data=False), True, id="an empty peer"
         ),
-        pytest.param(GENESIS, replace(OTHER, memory=CLONED, following=None), False, id="a peer can vote"),
+        pytest.param(
+            GENESIS,
+            replace(OTHER, role="empty", has_complete_data=False, vote_record=CLONED),
+            True,
+            id="a cloning peer",
+        ),
+        pytest.param(
+            GENESIS, replace(OTHER, vote_record=CLONED, following=None), False, id="a peer can vote"
+        ),
         pytest.param(GENESIS, None, False, id="it is still cut off"),
         pytest.param(
-            CLONED, NodeStatus("postgres-0", "empty", whole=False), False, id="it was never primary"
+            CLONED,
+            NodeStatus("postgres-0", "empty", has_complete_data=False),
+            False,
+            id="it was never primary",
         ),
     ],
 )
@@ -165,14 +184,16 @@ def test_a_primary_without_progress_is_replaced(world: World) -> None:
 def test_a_primary_with_slow_progress_stays_and_its_standby_refuses_votes(world: World) -> None:
     own_disk(world, is_quick=True)
     assert ticks(world, 60, ME, replace(STALLED, advancing=1)) == []
-    assert world.actions.last_facts().assured == FIVE
+    assert world.control.last_facts().progressing_epoch == FIVE
 
 
 @pytest.mark.parametrize(
     ("is_quick", "me"),
     [
         pytest.param(False, ME, id="its own disk is stalled"),
-        pytest.param(True, replace(ME, streaming=False, settled=False), id="it replays a backlog"),
+        pytest.param(
+            True, replace(ME, streaming=False, has_replayed_all_wal=False), id="it replays a backlog"
+        ),
     ],
 )
 def test_a_standby_that_could_not_accept_wal_does_not_blame_the_primary(
@@ -260,7 +281,7 @@ def test_a_damaged_standby_that_commits_need_is_not_cloned_while_it_reconnects(w
 @pytest.mark.parametrize(("streaming", "lineage"), [(True, "new"), (False, "old")])
 def test_a_voting_standby_records_a_new_lineage_only_while_it_streams(world, streaming, lineage):
     world.remember(replace(BOUND, sizes=((3, FIVE),), lineage="old"))
-    leader = replace(LEADER, memory=replace(LEADER.memory, lineage="new"))
+    leader = replace(LEADER, vote_record=replace(LEADER.vote_record, lineage="new"))
     assert ticks(world, 0.2, replace(ME, streaming=streaming), leader) == []
     assert world.instance.voter.record.lineage == lineage
 
@@ -271,7 +292,7 @@ def test_a_standby_that_is_slow_to_answer_is_not_cloned(
     monkeypatch.setattr(observe, "oldest_segment", lambda *_: 0)
     monkeypatch.setattr(observe, "awaited_segment", lambda: 0)
     monkeypatch.setattr(observe, "awaits_wal", lambda: True)
-    monkeypatch.setattr(world.actions.sampler, "query_status", lambda: None)
+    monkeypatch.setattr(world.control.sampler, "query_status", lambda: None)
     assert ticks(world, NO_WAL_S + 10, ME, LEADER) == []
     world.others.say["postgres-0"] = NEWER
     assert ticks(world, 10, ME, Gone()) == []
@@ -280,24 +301,24 @@ def test_a_standby_that_is_slow_to_answer_is_not_cloned(
 def test_a_standby_with_a_full_volume_is_no_candidate(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     full = DiskSpace(10 * MB, 10000 * MB)
     monkeypatch.setattr(world.instance.volume, "disk_space", lambda: full)
-    world.actions.sampler.measure = lambda: full
-    world.actions.sampler.measure_free_space()
+    world.control.sampler.measure = lambda: full
+    world.control.sampler.measure_free_space()
     assert ticks(world, 5, ME, DOWN) == []
     assert "too full for a promotion" in world.instance.once.last
 
 
 def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(world: World) -> None:
-    assert not world.actions.admission.is_open
+    assert not world.control.admission.is_open
     world.observe(replace(ME, received=ME.lsn))
     world.tick()
-    assert world.actions.admission.is_open
+    assert world.control.admission.is_open
     world.others.say["postgres-0"] = NEWER
     world.observe(ALONE)
     world.tick()
     voter = world.instance.voter
     assert (voter.following, voter.record) == (
         SIX,
-        replace(BOUND, promise=SIX, floor=SIX, history=NEWER.memory.history),  # type: ignore[union-attr]
+        replace(BOUND, promise=SIX, floor=SIX, history=NEWER.vote_record.history),  # type: ignore[union-attr]
     )
     stored = (world.instance.volume.pgdata / "postgresql.auto.conf").read_text()
     assert "host=postgres-0." in stored
@@ -307,9 +328,9 @@ def test_a_standby_follows_a_newer_primary_and_admits_clients_when_it_streams(wo
 def test_a_manually_promoted_standby_is_stopped_and_cloned(world: World) -> None:
     world.observe(replace(ME, role="primary"))
     world.tick()
-    [done] = world.actions.done
+    [done] = world.control.done
     assert done.startswith("stop at once: PostgreSQL was promoted manually")
-    assert not world.instance.volume.whole
+    assert not world.instance.volume.has_complete_data
 
 
 @pytest.mark.parametrize(("promise", "done"), [(FIVE, ["promote 5"]), (SIX, [])])
@@ -317,9 +338,9 @@ def test_an_interrupted_promotion_is_finished_unless_the_instance_voted_for_a_ne
     world: World, promise: Epoch, done: list[str]
 ) -> None:
     world.remember(replace(BOUND, leading=FIVE, promise=promise))
-    world.actions.start_to_resume()
+    world.control.start_to_resume()
     world.tick()
-    assert world.actions.done == done
+    assert world.control.done == done
 
 
 @pytest.mark.parametrize(
@@ -341,7 +362,7 @@ def test_a_standby_that_keeps_rereading_a_partial_record_restarts(
 
 def test_only_a_replay_without_any_progress_is_restarted(world: World) -> None:
     """A restart would make a slow replay begin again from its last restartpoint."""
-    behind = replace(ALONE, received=500, settled=False)
+    behind = replace(ALONE, received=500, has_replayed_all_wal=False)
     for lsn in range(101, 151):
         assert ticks(world, 1, replace(behind, lsn=lsn), DOWN, step_s=0.5) == []
     assert ticks(world, 2 + STUCK_S, replace(behind, lsn=151), DOWN) == ["stop: WAL replay is stuck"]
@@ -370,7 +391,7 @@ WITH_BOTH = replace(LEADER, confirming=2, replicas=STREAMS)
 def test_a_postmaster_that_ignores_connections_is_restarted_unless_commits_depend_on_it(
     world: World, logins: Logins, primary: NodeStatus, other_s: float, restarts: bool
 ) -> None:
-    world.actions.login_check = SimpleNamespace(logins=logins, login_s=logins.failing_s, damage="")
+    world.control.login_check = SimpleNamespace(logins=logins, login_s=logins.failing_s, damage="")
     world.others.say["postgres-0"] = replace(OTHER, streaming=True, login_s=other_s)
     done = ["stop at once: its postmaster has accepted no connection for 61 s"]
     assert ticks(world, 1, ME, primary) == (done if restarts else [])
@@ -400,7 +421,7 @@ def test_a_replay_that_waits_for_the_disk_is_not_restarted(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(observe, "waits_for_disk", lambda _: True)
-    assert ticks(world, 2 * STUCK_S, replace(ALONE, received=500, settled=False), DOWN) == []
+    assert ticks(world, 2 * STUCK_S, replace(ALONE, received=500, has_replayed_all_wal=False), DOWN) == []
 
 
 @pytest.mark.parametrize(("oldest", "done"), [(0, []), (1, ["stop: clone from postgres-2"])])
@@ -431,11 +452,11 @@ def test_a_flapping_walreceiver_causes_a_clone_only_if_no_wal_arrives(
 ) -> None:
     monkeypatch.setattr(observe, "oldest_segment", lambda *_: 0)
     began, me = world.now, ME
-    while world.now < began + 2 * NO_WAL_S and not world.actions.done:
+    while world.now < began + 2 * NO_WAL_S and not world.control.done:
         me = replace(me, received=me.received + brings)
         ticks(world, streams_s, me, LEADER, step_s=0.5)
         ticks(world, 0.5, replace(me, streaming=False), LEADER, step_s=0.5)
-    assert world.actions.done == done
+    assert world.control.done == done
     assert world.now - began >= NO_WAL_S
 
 
@@ -445,7 +466,7 @@ def test_a_fresh_clone_gets_the_full_time_to_start_streaming(
     monkeypatch.setattr(observe, "oldest_segment", lambda *_: 0)
     waits = replace(ME, streaming=False)
     assert ticks(world, NO_WAL_S + 1, waits, LEADER) == ["stop: clone from postgres-2"]
-    world.actions.done.clear()
+    world.control.done.clear()
     world.finish_clone(FIVE)
     assert ticks(world, NO_WAL_S - 1, waits, LEADER) == []
     assert ticks(world, 2, waits, LEADER) == ["stop: clone from postgres-2"]
@@ -489,12 +510,12 @@ def test_a_standby_with_an_unreached_timeline_restarts_before_following_a_primar
     world: World, monkeypatch: pytest.MonkeyPatch, went_on: bool
 ) -> None:
     monkeypatch.setattr(server_control, "find_unreached", lambda _: ["00000002.history"])
-    assert isinstance(NEWER.memory, Record)
-    history = NEWER.memory.history if went_on else (HISTORY[0], Term(SIX, 50, 2))
-    world.others.say["postgres-0"] = replace(NEWER, memory=replace(NEWER.memory, history=history))
+    assert isinstance(NEWER.vote_record, Record)
+    history = NEWER.vote_record.history if went_on else (HISTORY[0], Term(SIX, 50, 2))
+    world.others.say["postgres-0"] = replace(NEWER, vote_record=replace(NEWER.vote_record, history=history))
     world.observe(replace(ALONE, lsn=50))
     world.tick()
-    assert (world.instance.voter.following == SIX, bool(world.actions.done)) == (went_on, not went_on)
+    assert (world.instance.voter.following == SIX, bool(world.control.done)) == (went_on, not went_on)
 
 
 def test_a_standby_waits_for_an_upgrade_and_no_longer(world):

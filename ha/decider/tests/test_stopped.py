@@ -38,8 +38,8 @@ class Failing:
         monkeypatch.setattr(world.instance.resync, "run", self._clone)
 
     def _clone(self, plan: Plan) -> None:
-        self.world.actions.done.append("clone")
-        if self.world.actions.done.count("clone") <= self.refused:
+        self.world.control.done.append("clone")
+        if self.world.control.done.count("clone") <= self.refused:
             raise OSError("no route to host")
 
     def ticks(self, count: int) -> list[str]:
@@ -51,9 +51,9 @@ class Failing:
             if world.instance.rejoin.planned:
                 world.tick()
                 world.finish_operation()
-            world.postgres.exit_code = 1 if world.actions.done else None
+            world.postgres.exit_code = 1 if world.control.done else None
             world.sleep(1)
-        return [done for done in self.world.actions.done if not done.startswith("stop")]
+        return [done for done in self.world.control.done if not done.startswith("stop")]
 
 
 @pytest.fixture
@@ -100,7 +100,7 @@ def test_data_without_a_vote_record_is_marked_unusable_before_a_new_record_is_wr
     monkeypatch.setattr(instance.voter, "persist", keep)
     instance.voter.record = Lost("torn")
     failing.world.others.say = {
-        "postgres-0": replace(LEADER, name="postgres-0", leads=None),
+        "postgres-0": replace(LEADER, name="postgres-0", primary_in_epoch=None),
         "postgres-2": LEADER,
     }
     assert failing.ticks(1) == ["clone"]
@@ -108,7 +108,7 @@ def test_data_without_a_vote_record_is_marked_unusable_before_a_new_record_is_wr
 
 
 LED = Record(Epoch(1), Epoch(1), leading=Epoch(1), history=(Term(Epoch(1), 0, 1),))
-ELECTOR = NodeStatus("postgres-0", "standby", memory=Record(Epoch(1), Epoch(1)))
+ELECTOR = NodeStatus("postgres-0", "standby", vote_record=Record(Epoch(1), Epoch(1)))
 
 
 @pytest.mark.parametrize(("free_mb", "starts"), [(9000, "Resume"), (63, "StartStandby")])
@@ -127,7 +127,7 @@ def test_an_empty_instance_waits_while_an_older_primary_has_another_cluster_size
 ) -> None:
     monkeypatch.setattr(observe, "listed_members", lambda *_: 5)
     failing.world.instance.voter.record = Lost("none", blank=True)
-    failing.world.others.say = {"postgres-0": replace(LEADER, leads=None), "postgres-2": LEADER}
+    failing.world.others.say = {"postgres-0": replace(LEADER, primary_in_epoch=None), "postgres-2": LEADER}
     assert failing.ticks(1) == []
     assert "set postgres.nodes back to 5" in failing.world.instance.once.last
 
@@ -139,7 +139,7 @@ def blank(world):
     (world.instance.volume.pgdata / "PG_VERSION").unlink()
     world.instance.voter._quorum = replace(world.instance.voter.quorum, ordinal=0)
     world.instance.voter.load(empty=True)
-    empty = NodeStatus("postgres-0", "empty", memory=Lost("none", blank=True))
+    empty = NodeStatus("postgres-0", "empty", vote_record=Lost("none", blank=True))
     world.others.say = {"postgres-0": empty, "postgres-2": empty}
     world.instance.of_voters = lambda answers: answers
 
@@ -150,7 +150,7 @@ def test_initdb_is_a_long_operation_that_drops_the_earlier_failovers(world, blan
     world.tick()
     assert world.decider.state is State.INITIALIZING
     world.finish_operation()
-    assert (world.actions.done, failovers.known) == (["Bootstrap"], ())
+    assert (world.control.done, failovers.known) == (["Bootstrap"], ())
 
 
 @pytest.mark.parametrize("event", ["vote", "restore"])
@@ -161,10 +161,10 @@ def test_new_data_does_not_start_as_primary_after_a_vote_or_a_restore(world, bla
         else:
             world.instance.in_place_restore.stop()
 
-    world.actions.create_data = create_data
+    world.control.create_data = create_data
     world.tick()
     world.finish_operation()
-    assert "Bootstrap" not in world.actions.done
+    assert "Bootstrap" not in world.control.done
 
 
 @pytest.mark.parametrize(
@@ -185,7 +185,7 @@ def test_the_decider_cancels_a_restore_for_sigterm_and_for_another_restore(world
 
 def test_only_an_action_that_keeps_failing_is_reported(failing):
     world, errors = failing.world, []
-    world.actions.start = Mock(side_effect=[OSError("Read-only file system")] * 3 + [None])
+    world.control.start = Mock(side_effect=[OSError("Read-only file system")] * 3 + [None])
     for _ in range(4):
         world.decider.tick()
         errors.append(world.decider.lasting_error)
@@ -194,15 +194,15 @@ def test_only_an_action_that_keeps_failing_is_reported(failing):
 
 def test_a_failed_initdb_is_shown_and_retried_after_a_delay(world, blank, monkeypatch):
     def start(how):
-        world.actions.done.append(world.now)
+        world.control.done.append(world.now)
         raise OSError("Read-only file system")
 
-    monkeypatch.setattr(world.actions, "start", start)
+    monkeypatch.setattr(world.control, "start", start)
     for _ in range(40):
         world.tick()
         world.finish_operation()
         world.sleep(1)
-    assert world.actions.done == [1000, 1030]
+    assert world.control.done == [1000, 1030]
     assert "initdb failed, retrying in 30 s: Read-only file system" in world.instance.status().note
 
 
@@ -225,8 +225,8 @@ def test_the_volume_of_an_earlier_cluster_stays_unused_beside_a_single_instance(
     world.instance.volume.inspect = lambda: LocalData(present=True, damaged=False)
     world.remember(Record(Epoch(30), Epoch(15), sizes=sizes(mine)))
     world.others.say["postgres-0"] = replace(
-        LEADER, name="postgres-0", memory=Record(Epoch(15), sizes=sizes(first))
+        LEADER, name="postgres-0", vote_record=Record(Epoch(15), sizes=sizes(first))
     )
     world.tick()
     assert ("began a new cluster" in world.instance.once.last) == stays_down
-    assert world.actions.done == (["StartStandby"] * (not stays_down))
+    assert world.control.done == (["StartStandby"] * (not stays_down))

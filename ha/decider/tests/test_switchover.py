@@ -16,7 +16,7 @@ from ha.postgres.monitoring.status import NodeStatus, Replica
 
 SIZE = 10240 * MB
 REFUSED = ElectionResult(None, "no standby streams from this instance")
-DONE = ElectionResult(NEWER.leads, "postgres-0 is primary of epoch 6")
+DONE = ElectionResult(NEWER.primary_in_epoch, "postgres-0 is primary of epoch 6")
 REPLICAS = (Replica("postgres-0", "streaming", "quorum", 0), Replica("postgres-2", "catchup", "async", 9))
 
 
@@ -26,7 +26,7 @@ class Switchovers:
     def __init__(self, world):
         self.world, self.outcome, self.runs, self.began = world, REFUSED, [], world.now
         world.instance.switchover.run = self._run
-        world.actions.login_check = SimpleNamespace(logins=Logins(), login_s=0.0, damage="")
+        world.control.login_check = SimpleNamespace(logins=Logins(), login_s=0.0, damage="")
         roomy = replace(FOLLOWER, free_bytes=5000 * MB, size_bytes=SIZE)
         world.others.say = {
             "postgres-0": roomy,
@@ -40,8 +40,8 @@ class Switchovers:
 
     def ticks(self, seconds, free_mb=9000):
         world = self.world
-        world.actions.sampler.measure = lambda: DiskSpace(free_mb * MB, SIZE)
-        world.actions.sampler.measure_free_space()
+        world.control.sampler.measure = lambda: DiskSpace(free_mb * MB, SIZE)
+        world.control.sampler.measure_free_space()
         for _ in range(int(seconds * 2)):
             world.observe(NodeStatus("postgres-1", "primary", replicas=REPLICAS))
             world.tick()
@@ -102,7 +102,7 @@ def test_a_former_primary_stays_until_its_successor_has_a_standby(world, switcho
     world.instance.ending.set()
     switchovers.outcome = DONE
     switchovers.ticks(0.5)
-    world.actions.stop("switchover in progress")
+    world.control.stop("switchover in progress")
     world.others.say["postgres-0"] = replace(NEWER, confirming=confirming)
     switchovers.ticks(stays_s)
     assert not world.decider.is_finished
@@ -113,12 +113,12 @@ def test_a_former_primary_stays_until_its_successor_has_a_standby(world, switcho
 def test_a_primary_is_still_fenced_during_a_switchover_and_starts_no_second_one(world, switchovers):
     world.instance.ending.set()
     world.tick()
-    world.actions.sampler.measure = lambda: DiskSpace(0, SIZE)
-    world.actions.sampler.measure_free_space()
+    world.control.sampler.measure = lambda: DiskSpace(0, SIZE)
+    world.control.sampler.measure_free_space()
     world.tick()
     world.others.say["postgres-0"] = NEWER
     world.tick()
-    [done] = world.actions.done
+    [done] = world.control.done
     assert done.startswith("stop at once: a peer knows a primary of epoch 6")
 
 

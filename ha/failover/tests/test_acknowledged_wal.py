@@ -17,9 +17,16 @@ FIVE, NINE = Epoch(5), Epoch(9)
 HISTORY = (*GENESIS.history, Term(FIVE, 100, 2))
 LEADING = Record(FIVE, FIVE, leading=FIVE, history=HISTORY)
 PRIMARY = NodeStatus(
-    "postgres-2", "primary", lsn=500, memory=LEADING, leads=FIVE, started_with=3, system_id="1", major=17
+    "postgres-2",
+    "primary",
+    lsn=500,
+    vote_record=LEADING,
+    primary_in_epoch=FIVE,
+    started_with=3,
+    system_id="1",
+    major=17,
 )
-UNLOCKED = replace(PRIMARY, memory=replace(LEADING, unlocked=FIVE))
+UNLOCKED = replace(PRIMARY, vote_record=replace(LEADING, unlocked=FIVE))
 OTHER_SIDE = Record(NINE, NINE, history=(*GENESIS.history, Term(NINE, 100, 2)))
 
 
@@ -93,8 +100,8 @@ def test_a_rolled_back_primary_is_remembered_after_it_has_caught_up(settings) ->
 @pytest.mark.parametrize(("lineage", "is_kept"), [("before", True), ("now", False)])
 def test_a_non_voting_instance_keeps_its_data_from_before_a_restore(world, lineage, is_kept) -> None:
     world.remember(replace(GENESIS, lineage=lineage))
-    primary = replace(PRIMARY, memory=replace(LEADING, lineage="now"))
+    primary = replace(PRIMARY, vote_record=replace(LEADING, lineage="now"))
     now = type("Snapshot", (), {"me": world.instance.status(), "known": {"postgres-2": primary}})
     Executor(world.instance).execute(Disown("its data is foreign"), now, None)
-    assert not world.instance.volume.whole
+    assert not world.instance.volume.has_complete_data
     assert world.instance.volume.before.exists() is is_kept

@@ -32,8 +32,8 @@ class Trace:
         self.decisions: list[Bound] = []
         self._monkeypatch = monkeypatch
         self._spy(Store, "write", lambda args, _: self.events.append(args[1]))
-        self._spy(world.actions, "stop", lambda *_: self.events.append(Act.STOP_PRIMARY))
-        self._spy(world.actions, "detach", lambda *_: self.events.append(Act.DETACH))
+        self._spy(world.control, "stop", lambda *_: self.events.append(Act.STOP_PRIMARY))
+        self._spy(world.control, "detach", lambda *_: self.events.append(Act.DETACH))
         self._spy(world.others, "post", lambda *_: self.events.append(REQUEST_VOTES))
         self._spy(election, "answer", lambda *_: self.events.append(ANSWER))
         for name in ("consider", "start_election"):
@@ -54,10 +54,12 @@ def prepare(world: World, record: Record) -> None:
     """Make the instance a standby or, with PRIMARY, a primary whose standbys have stopped acknowledging."""
     world.remember(record)
     if record is PRIMARY:
-        world.actions.run_as_primary()
-        world.actions.confirmed.standbys = 0
+        world.control.run_as_primary()
+        world.control.confirmed.standbys = 0
     world.observe(
-        NodeStatus("postgres-1", "primary" if record is PRIMARY else "standby", lsn=100, settled=True)
+        NodeStatus(
+            "postgres-1", "primary" if record is PRIMARY else "standby", lsn=100, has_replayed_all_wal=True
+        )
     )
 
 
@@ -94,7 +96,7 @@ def test_a_candidate_stores_its_epoch_and_performs_the_acts_before_it_requests_v
 @pytest.mark.parametrize("record", [PRIMARY, STANDBY, DEPOSED], ids=["primary", "standby", "deposed"])
 def test_a_restarted_instance_resumes_as_primary_only_if_the_acts_allow_it(record: Record) -> None:
     # The peers answer but cannot elect, so nothing else keeps the instance from resuming.
-    peers = {name: NodeStatus(name, "stopped", memory=Record()) for name in ("postgres-0", "postgres-2")}
+    peers = {name: NodeStatus(name, "stopped", vote_record=Record()) for name in ("postgres-0", "postgres-2")}
     decision = restart(record)
     assert isinstance(decision, Bound)
     start = decide_start(Quorum(1, 3, 1), record, LocalData(present=True), peers, waited_s=0)

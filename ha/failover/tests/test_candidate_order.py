@@ -11,22 +11,22 @@ from ha.quorum.record import Quorum
 from ha.tests.stand_ins import BOUND
 
 END = 9 * MB
-STANDBY = NodeStatus("", "standby", lsn=END, received=END, settled=True, memory=BOUND)
+STANDBY = NodeStatus("", "standby", lsn=END, received=END, has_replayed_all_wal=True, vote_record=BOUND)
 AHEAD = {"lsn": END + 8, "received": END + 8}
-LAGGING = {"lsn": MB, "settled": False}
+LAGGING = {"lsn": MB, "has_replayed_all_wal": False}
 SHORT = {"free_bytes": 400 * MB, "size_bytes": 10240 * MB}
 CASES = {
     "the lower ordinal": (0, {}, {}),
     "more WAL": (1, {}, AHEAD),
-    "more WAL that is not replayed yet": (1, {}, {"received": END + 8, "settled": False}),
-    "a moment's replay is no lag": (0, {"lsn": END - 8, "settled": False}, {}),
+    "more WAL that is not replayed yet": (1, {}, {"received": END + 8, "has_replayed_all_wal": False}),
+    "a moment's replay is no lag": (0, {"lsn": END - 8, "has_replayed_all_wal": False}, {}),
     "quick logins": (1, {"login_s": 2.0}, {}),
     "quick logins, despite replay lag and little space": (1, {"login_s": 30.0}, LAGGING | SHORT),
     "slow logins are better than hanging ones": (1, {"login_s": 30.0}, {"login_s": 2.5}),
     "a busy moment is no slow login": (0, {"login_s": 1.9}, {}),
     "slow logins, but the other one cannot win": (0, AHEAD | {"login_s": 30.0}, {}),
     "no replay lag": (1, LAGGING, {}),
-    "no paused replay": (1, {"settled": False, "paused": True}, {}),
+    "no paused replay": (1, {"has_replayed_all_wal": False, "paused": True}, {}),
     "no corrupt pages": (1, {"corrupt": ("t",)}, {}),
     "enough space": (1, SHORT, {}),
     "the only one that can win": (1, {}, AHEAD | SHORT | {"corrupt": ("t",)}),
@@ -49,7 +49,7 @@ def test_all_standbys_agree_on_the_order(case):
     ("change", "expected"),
     [
         ({"lsn": MB, "received": MB, "streaming": True}, 1),
-        ({"whole": False}, 0),
+        ({"has_complete_data": False}, 0),
         ({"damage": "no files"}, 0),
         ({"role": "starting"}, 0),
     ],

@@ -70,15 +70,15 @@ LEADING = Record(promise=Epoch(1), floor=Epoch(1), leading=Epoch(1))
 SIX = Epoch(6)
 CLOSED = Record(promise=SIX, closed=SIX)
 STANDING = Record(promise=SIX, asking=SIX, holds=frozenset({SIX}))
-ME = NodeStatus("postgres-1", "standby", lsn=100, settled=True)
+ME = NodeStatus("postgres-1", "standby", lsn=100, has_replayed_all_wal=True)
 
 
 @pytest.fixture
 def primary(world: World) -> World:
     """A primary without acknowledging standbys."""
     world.remember(LEADING)
-    world.actions.run_as_primary()
-    world.actions.confirmed.standbys = 0
+    world.control.run_as_primary()
+    world.control.confirmed.standbys = 0
     world.observe(NodeStatus("postgres-1", "primary"))
     return world
 
@@ -92,10 +92,10 @@ def standby(world: World) -> World:
 
 
 def test_a_primary_does_not_stop_for_a_candidate_that_has_withdrawn(primary: World) -> None:
-    primary.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=CLOSED)
+    primary.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", vote_record=CLOSED)
     given = primary.instance.vote_handler.vote(Request(SIX))
     assert given == Silent("the candidate for epoch 6 has withdrawn")
-    assert (primary.actions.done, primary.instance.voter.record) == ([], LEADING)
+    assert (primary.control.done, primary.instance.voter.record) == ([], LEADING)
 
 
 @pytest.mark.parametrize(
@@ -109,9 +109,9 @@ def test_a_primary_does_not_stop_for_a_candidate_that_has_withdrawn(primary: Wor
 def test_a_primary_stops_for_a_candidate_that_is_running_or_unreachable(
     primary: World, name: str, memory: Record
 ) -> None:
-    primary.others.say[name] = NodeStatus(name, "standby", memory=memory)
+    primary.others.say[name] = NodeStatus(name, "standby", vote_record=memory)
     primary.instance.vote_handler.vote(Request(SIX))
-    assert primary.actions.done == ["stop at once: it voted for epoch 6"]
+    assert primary.control.done == ["stop at once: it voted for epoch 6"]
     bound = primary.instance.voter.record
     assert isinstance(bound, Record)
     assert (bound.promise, bound.holds) == (SIX, frozenset({SIX}))
@@ -119,14 +119,14 @@ def test_a_primary_stops_for_a_candidate_that_is_running_or_unreachable(
 
 @pytest.mark.parametrize("confirming", [0, 1])
 def test_a_primary_with_acknowledging_standbys_refuses_to_vote(primary: World, confirming: int) -> None:
-    primary.actions.confirmed.standbys = confirming
+    primary.control.confirmed.standbys = confirming
     given = primary.instance.vote_handler.vote(Request(SIX))
     assert isinstance(given, Refused) is bool(confirming)
     assert primary.postgres.up is bool(confirming)
 
 
 def test_a_standby_votes_with_its_position_and_briefly_refuses_other_candidates(standby: World) -> None:
-    standby.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", memory=STANDING)
+    standby.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", vote_record=STANDING)
     vote_handler = standby.instance.vote_handler
     assert vote_handler.vote(Request(SIX)) == Granted(SIX, Position(FIVE, 100))
     assert vote_handler.vote(Request(Epoch(8))) == Refused(
@@ -173,7 +173,7 @@ def test_a_stale_candidate_status_stops_no_primary(primary: World, monkeypatch: 
 
     monkeypatch.setattr(voter, "locked", late)
     assert isinstance(primary.instance.vote_handler.vote(Request(SIX)), Silent)
-    assert (primary.actions.done, voter.record) == ([], LEADING)
+    assert (primary.control.done, voter.record) == ([], LEADING)
 
 
 AHEAD, BEHIND = [5, 101], [5, 99]
@@ -224,7 +224,7 @@ def test_which_votes_win_an_election(
     assert (memory.leading, memory.closed) == ((16, -1) if leads else (-1, 16)), (
         "the epoch is either won or abandoned"
     )
-    assert standby.actions.done == (["promote 16"] if leads else [])
+    assert standby.control.done == (["promote 16"] if leads else [])
 
 
 def test_a_candidate_refused_for_a_low_epoch_retries_with_a_higher_one(standby: World) -> None:
@@ -248,7 +248,7 @@ def test_a_candidate_that_votes_for_another_one_withdraws(standby: World) -> Non
     memory = standby.instance.voter.record
     assert isinstance(memory, Record)
     assert (memory.promise, memory.holds) == (18, frozenset({18}))
-    assert standby.actions.done == []
+    assert standby.control.done == []
 
 
 def test_a_forced_election_needs_fewer_votes(standby: World) -> None:
@@ -259,7 +259,7 @@ def test_a_forced_election_needs_fewer_votes(standby: World) -> None:
     ("role", "ready_s", "epoch"), [("standby", 8, 16), ("standby", 13, None), ("stopped", 8, None)]
 )
 def test_an_election_lasts_while_its_voters_work_on_their_answers(standby, role, ready_s, epoch):
-    standby.others.say["postgres-2"] = NodeStatus("postgres-2", role, memory=BOUND)
+    standby.others.say["postgres-2"] = NodeStatus("postgres-2", role, vote_record=BOUND)
     ready_at = standby.now + ready_s
     standby.others.reply = lambda *request: replies(None, BEHIND if standby.now > ready_at else NOT_YET)(
         *request
@@ -269,6 +269,6 @@ def test_an_election_lasts_while_its_voters_work_on_their_answers(standby, role,
 
 def test_an_epoch_begins_at_the_counted_position_although_a_later_query_fails(standby, monkeypatch):
     standby.others.reply, answers = replies(BEHIND, BEHIND), iter([ME])
-    monkeypatch.setattr(standby.actions.sampler, "query_status", lambda: next(answers, None))
+    monkeypatch.setattr(standby.control.sampler, "query_status", lambda: next(answers, None))
     assert standby.instance.campaign.run("its primary has failed").epoch == 16
     assert [term.after for term in standby.instance.voter.record.history] == [0, 50, 100]

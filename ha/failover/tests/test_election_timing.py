@@ -39,15 +39,15 @@ from ha.quorum.record import Epoch, Lost, Memory, Quorum, Record
 
 THREE = Quorum(1, 3, 1)
 FAST = DetectionTimes.of("fast")
-LEADER = NodeStatus("a", "primary", leads=Epoch(3), confirming=1)
+LEADER = NodeStatus("a", "primary", primary_in_epoch=Epoch(3), confirming=1)
 
 
 @pytest.mark.parametrize(
     ("answer", "what"),
     [
         (LEADER, PrimaryState.HEALTHY),
-        (NodeStatus("a", "primary", leads=Epoch(3)), PrimaryState.NO_PROGRESS),
-        (NodeStatus("a", "primary", leads=Epoch(6), confirming=1), PrimaryState.DOWN),
+        (NodeStatus("a", "primary", primary_in_epoch=Epoch(3)), PrimaryState.NO_PROGRESS),
+        (NodeStatus("a", "primary", primary_in_epoch=Epoch(6), confirming=1), PrimaryState.DOWN),
         (NodeStatus("a", "primary"), PrimaryState.DOWN),
         (NodeStatus("a", "stopped", handing_over=True), PrimaryState.SWITCHOVER),
         (NodeStatus("a", "stopped"), PrimaryState.DOWN),
@@ -155,7 +155,7 @@ def test_a_cold_start_waits_briefly_for_the_other_instances(
 def test_no_election_starts_while_another_standby_sees_a_healthy_primary(
     followed: Epoch | None, assured: Epoch | None, vouched: bool
 ) -> None:
-    peers = {"postgres-0": None, "postgres-2": NodeStatus("postgres-2", "standby", assured=assured)}
+    peers = {"postgres-0": None, "postgres-2": NodeStatus("postgres-2", "standby", progressing_epoch=assured)}
     assert would_lose(THREE, followed, peers) is vouched
 
 
@@ -194,8 +194,8 @@ FREE = Record(promise=Epoch(3))
 BOUND_TO_OTHER = Record(promise=Epoch(4), holds=frozenset({Epoch(4)}))
 STANDS = Record(promise=Epoch(5), holds=frozenset({Epoch(5)}), asking=Epoch(5))
 WON = Record(promise=Epoch(5), leading=Epoch(5), floor=Epoch(5))
-PEER = {"postgres-2": NodeStatus("postgres-2", "standby", memory=STANDS)}
-QUIET = {"postgres-2": NodeStatus("postgres-2", "standby", memory=FREE), "postgres-0": None}
+PEER = {"postgres-2": NodeStatus("postgres-2", "standby", vote_record=STANDS)}
+QUIET = {"postgres-2": NodeStatus("postgres-2", "standby", vote_record=FREE), "postgres-0": None}
 
 
 @pytest.mark.parametrize(
@@ -206,17 +206,21 @@ QUIET = {"postgres-2": NodeStatus("postgres-2", "standby", memory=FREE), "postgr
         pytest.param(FREE, PEER, {5}, id="a peer is a candidate"),
         pytest.param(STANDS, QUIET, set(), id="its own candidacy is no reason"),
         pytest.param(Lost("torn"), PEER, set(), id="its vote record is lost"),
-        pytest.param(FREE, {"b": NodeStatus("b", "primary", memory=WON)}, {5}, id="a peer is being promoted"),
-        pytest.param(FREE, {"b": NodeStatus("b", "stopped", memory=WON)}, set(), id="the winner has stopped"),
+        pytest.param(
+            FREE, {"b": NodeStatus("b", "primary", vote_record=WON)}, {5}, id="a peer is being promoted"
+        ),
+        pytest.param(
+            FREE, {"b": NodeStatus("b", "stopped", vote_record=WON)}, set(), id="the winner has stopped"
+        ),
         pytest.param(
             FREE,
-            {"b": NodeStatus("b", "standby", memory=replace(WON, promise=Epoch(6)))},
+            {"b": NodeStatus("b", "standby", vote_record=replace(WON, promise=Epoch(6)))},
             set(),
             id="the winner has voted for a newer epoch",
         ),
         pytest.param(
             replace(FREE, promise=Epoch(5), floor=Epoch(5)),
-            {"b": NodeStatus("b", "standby", memory=WON)},
+            {"b": NodeStatus("b", "standby", vote_record=WON)},
             set(),
             id="this instance has already followed that epoch",
         ),
@@ -238,7 +242,7 @@ def test_the_back_off_runs_once_for_each_open_election() -> None:
 
 
 def test_a_winner_gets_time_for_its_promotion_while_its_agent_responds() -> None:
-    winner = NodeStatus("postgres-2", "standby", memory=Record(promise=Epoch(4), leading=Epoch(4)))
+    winner = NodeStatus("postgres-2", "standby", vote_record=Record(promise=Epoch(4), leading=Epoch(4)))
     back_off = ElectionBackOff(lambda: 100.0)
     assert back_off.left_s(BOUND_TO_OTHER, {"postgres-2": winner}) == PROMOTING_S
     assert back_off.left_s(BOUND_TO_OTHER, {"postgres-2": None}) == CANDIDACY_S
@@ -251,7 +255,7 @@ LEADS = Record(promise=SEVEN, floor=SEVEN, leading=SEVEN)
 
 
 def status_of(role: str, memory: Memory, leads: Epoch | None = None) -> NodeStatus:
-    return NodeStatus("postgres-1", role, memory=memory, leads=leads)
+    return NodeStatus("postgres-1", role, vote_record=memory, primary_in_epoch=leads)
 
 
 @pytest.mark.parametrize(
@@ -267,7 +271,7 @@ def status_of(role: str, memory: Memory, leads: Epoch | None = None) -> NodeStat
         pytest.param(
             status_of("standby", replace(LEADS, promise=EIGHT)), 0, id="it won, and has voted since"
         ),
-        pytest.param(status_of("primary", LEADS, leads=SEVEN), 0, id="it is primary already"),
+        pytest.param(status_of("primary", LEADS, SEVEN), 0, id="it is primary already"),
     ],
 )
 def test_how_long_a_voter_stays_with_its_candidate(status: NodeStatus | None, for_s: float) -> None:

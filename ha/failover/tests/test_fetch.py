@@ -35,7 +35,7 @@ def test_a_standby_fetches_only_from_an_unfit_one_and_then_votes_with_that_wal(
 ):
     monkeypatch.setattr(conditions, "candidacy_in_s", lambda *_, **__: 60.0)
     with local_cluster(settings, new_database, monkeypatch) as cluster:
-        until(lambda: cluster.actions.detach() or not receivers())
+        until(lambda: cluster.control.detach() or not receivers())
         cluster.write(cluster.old, sql="SELECT pg_switch_wal()")
         cluster.write(cluster.old, cluster.new, sql="INSERT INTO t SELECT generate_series(1, 1000)")
         cluster.old.crash()
@@ -43,11 +43,13 @@ def test_a_standby_fetches_only_from_an_unfit_one_and_then_votes_with_that_wal(
         until(lambda: cluster.new.lsn("pg_last_wal_replay_lsn") == end)
         cluster.instance.watcher.observe(settings.member("postgres-0"), Gone(), 0)
         record = replace(GENESIS, leading=NEVER)
-        cluster.leader = NodeStatus("postgres-2", "standby", lsn=end, settled=True, memory=record)
-        cluster.tick_until(lambda: cluster.actions.status().settled)
-        assert not cluster.actions.upstream.in_agent
+        cluster.leader = NodeStatus(
+            "postgres-2", "standby", lsn=end, has_replayed_all_wal=True, vote_record=record
+        )
+        cluster.tick_until(lambda: cluster.control.status().has_replayed_all_wal)
+        assert not cluster.control.upstream.in_agent
 
         cluster.leader = replace(cluster.leader, damage="a directory is missing")
         cluster.tick_until(lambda: cluster.slow.sql("SELECT count(*) = 1000 FROM t"))
-        cluster.tick_until(lambda: not cluster.actions.upstream.in_agent)
+        cluster.tick_until(lambda: not cluster.control.upstream.in_agent)
         assert cluster.vote(Epoch(2)).position == Position(Epoch(0), end)

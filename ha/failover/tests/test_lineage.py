@@ -32,9 +32,9 @@ def recorded(world: World) -> str:
 
 def test_a_standby_copies_the_lineage_of_its_primary(world: World) -> None:
     leading = Record(FIVE, FIVE, leading=FIVE, history=HISTORY, lineage=LINEAGE)
-    leader = NodeStatus("postgres-2", "primary", memory=leading, leads=FIVE)
+    leader = NodeStatus("postgres-2", "primary", vote_record=leading, primary_in_epoch=FIVE)
     world.remember(BOUND)
-    world.instance.actions.upstream.connect = lambda *_: None  # type: ignore[method-assign]
+    world.instance.control.upstream.connect = lambda *_: None  # type: ignore[method-assign]
     assert world.instance.rejoin.follow(2, {"postgres-2": leader}, Facts(lsn=50))
     assert recorded(world) == LINEAGE
 
@@ -47,10 +47,10 @@ def test_a_forced_promotion_starts_a_new_lineage_if_backups_are_on(
 ) -> None:
     instance = world.instance
     settings = replace(instance.settings, backup=backup)
-    campaign = Campaign(settings, instance.voter, instance.actions, instance.peers, instance.phases)
+    campaign = Campaign(settings, instance.voter, instance.control, instance.peers, instance.phases)
     world.remember(Record(SIX, FIVE, frozenset({SIX}), asking=SIX, history=HISTORY, lineage=LINEAGE))
-    world.observe(NodeStatus("postgres-1", "standby", lsn=60, settled=True))
-    assert campaign.lead(SIX, world.actions.facts(), forced=forced).epoch == SIX
+    world.observe(NodeStatus("postgres-1", "standby", lsn=60, has_replayed_all_wal=True))
+    assert campaign.lead(SIX, world.control.facts(), forced=forced).epoch == SIX
     assert (recorded(world) == LINEAGE) is same
     assert recorded(world) >= LINEAGE
 

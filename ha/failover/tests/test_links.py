@@ -29,8 +29,8 @@ from ha.postgres.monitoring.status import NodeStatus, is_steady
 from ha.quorum.record import Epoch
 from ha.tests.stand_ins import BOUND, FIVE
 
-STANDBY = NodeStatus("postgres-0", "standby", streaming=True, memory=BOUND, following=FIVE)
-PRIMARY = NodeStatus("postgres-0", "primary", memory=BOUND, leads=FIVE, confirming=1)
+STANDBY = NodeStatus("postgres-0", "standby", streaming=True, vote_record=BOUND, following=FIVE)
+PRIMARY = NodeStatus("postgres-0", "primary", vote_record=BOUND, primary_in_epoch=FIVE, confirming=1)
 LONG_S = 60.0
 SO_ATTACH_FILTER, SO_DETACH_FILTER, BPF_RET = 26, 27, 6
 
@@ -42,10 +42,10 @@ SO_ATTACH_FILTER, SO_DETACH_FILTER, BPF_RET = 26, 27, 6
         (PRIMARY, True),
         (replace(STANDBY, streaming=False), False),
         (replace(STANDBY, damage="no files"), False),
-        (replace(STANDBY, memory=replace(BOUND, promise=Epoch(6), holds=frozenset({Epoch(6)}))), False),
+        (replace(STANDBY, vote_record=replace(BOUND, promise=Epoch(6), holds=frozenset({Epoch(6)}))), False),
         (replace(PRIMARY, confirming=0, advancing=2), False),
         (replace(PRIMARY, handing_over=True), False),
-        (replace(PRIMARY, role="stopped", leads=None), False),
+        (replace(PRIMARY, role="stopped", primary_in_epoch=None), False),
     ],
 )
 def test_only_a_healthy_instance_is_steady(status: NodeStatus, steady: bool) -> None:
@@ -152,7 +152,7 @@ def test_only_a_change_is_sent_between_heartbeats_and_wakes_the_peer(linked):
         linked.feed.publish(always=always)
     assert [linked.next_status().lsn, linked.next_status().lsn] == [2, 3]
     assert (linked.news.empty(), linked.pace.is_calm) == (True, True)
-    linked.status = replace(PRIMARY, role="stopped", leads=None)
+    linked.status = replace(PRIMARY, role="stopped", primary_in_epoch=None)
     linked.feed.publish()
     linked.news.get(timeout=LONG_S / 2)
     assert (linked.peers.all_statuses()["postgres-0"], linked.pace.is_calm) == (linked.status, False)

@@ -86,7 +86,7 @@ def test_an_uncached_status_request_respects_its_timeout() -> None:
 
 EPOCH = Epoch(5)
 PRIMARY = SETTINGS.member("postgres-2")
-HEALTHY = NodeStatus("postgres-2", "primary", leads=EPOCH, confirming=1)
+HEALTHY = NodeStatus("postgres-2", "primary", primary_in_epoch=EPOCH, confirming=1)
 
 
 def watcher(noticed: list[str]) -> Watcher:
@@ -110,9 +110,9 @@ def test_only_evidence_of_failure_ends_the_trust_in_a_primary_at_once(
     noticed: list[str] = []
     tested = watcher(noticed)
     tested.observe(PRIMARY, HEALTHY, time.monotonic())
-    assert (tested.assured, noticed) == (EPOCH, [])
+    assert (tested.progressing_epoch, noticed) == (EPOCH, [])
     tested.observe(PRIMARY, answer, time.monotonic())
-    assert (tested.assured, noticed) == (assured, ["noticed"])
+    assert (tested.progressing_epoch, noticed) == (assured, ["noticed"])
 
 
 @pytest.mark.parametrize(

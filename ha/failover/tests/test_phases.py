@@ -45,9 +45,9 @@ def test_the_metrics_of_a_primary_after_a_failover() -> None:
         "primary",
         2,
         77,
-        leads=Epoch(4),
+        primary_in_epoch=Epoch(4),
         confirming=1,
-        memory=GENESIS,
+        vote_record=GENESIS,
         replicas=(Replica("postgres-1", "streaming", "quorum", 9),),
     )
     text = generate_latest(registry(lambda: families(me, {"total": 1.5}, Epoch(4)))).decode()

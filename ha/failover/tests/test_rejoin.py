@@ -40,8 +40,8 @@ SECOND = (*FIRST, Term(Epoch(5), 100, timeline=2))
 LEADER = NodeStatus(
     "postgres-2",
     "primary",
-    memory=Record(Epoch(5), Epoch(5), leading=Epoch(5), history=SECOND),
-    leads=Epoch(5),
+    vote_record=Record(Epoch(5), Epoch(5), leading=Epoch(5), history=SECOND),
+    primary_in_epoch=Epoch(5),
 )
 MINE = Record(Epoch(0), Epoch(0), history=FIRST)
 
@@ -51,7 +51,9 @@ MINE = Record(Epoch(0), Epoch(0), history=FIRST)
     [
         pytest.param(MINE, Facts(lsn=100), RejoinMethod.STREAM, id="its WAL has not diverged"),
         pytest.param(MINE, Facts(lsn=101), RejoinMethod.REWIND, id="its WAL goes beyond the fork"),
-        pytest.param(MINE, Facts(lsn=100, whole=False), RejoinMethod.CLONE, id="an unfinished rewind"),
+        pytest.param(
+            MINE, Facts(lsn=100, has_complete_data=False), RejoinMethod.CLONE, id="an unfinished rewind"
+        ),
         pytest.param(MINE, Facts(lsn=100, replayed=False), None, id="its position is not known yet"),
         pytest.param(
             replace(MINE, history=SECOND),
@@ -77,12 +79,12 @@ def test_whether_an_instance_streams_rewinds_or_clones(
 def test_a_clone_is_planned_and_retried_after_a_delay(world: World) -> None:
     """During the retry delay, PostgreSQL can run on the old data, so the instance can still vote."""
     world.remember(MINE)
-    tested, sampler = world.instance.rejoin, world.actions.sampler
-    answers, torn = {"postgres-2": LEADER}, Facts(whole=False)
+    tested, sampler = world.instance.rejoin, world.control.sampler
+    answers, torn = {"postgres-2": LEADER}, Facts(has_complete_data=False)
     assert tested.follow(2, answers, torn)
     assert tested.planned is not None
     assert world.instance.voter.record == replace(MINE, floor=Epoch(5), promise=Epoch(5))
-    assert world.actions.done == ["stop: clone from postgres-2"]
+    assert world.control.done == ["stop: clone from postgres-2"]
     tested.done(tested.planned, OSError("No space left on device"))
     assert "No space left on device" in sampler.remark
     assert not tested.follow(2, answers, torn)
@@ -96,14 +98,16 @@ def test_a_clone_is_planned_and_retried_after_a_delay(world: World) -> None:
 def test_a_partial_record_that_the_new_primary_lacks_is_removed_before_streaming(world: World) -> None:
     """Otherwise PostgreSQL would request the rest of that record."""
     fork = (16 << 20) - 104
-    begun = replace(LEADER, memory=replace(LEADER.memory, history=(*FIRST, Term(Epoch(5), fork, timeline=2))))  # type: ignore[type-var]
+    begun = replace(
+        LEADER, vote_record=replace(LEADER.vote_record, history=(*FIRST, Term(Epoch(5), fork, timeline=2)))
+    )  # type: ignore[type-var]
     pgdata = world.instance.volume.pgdata
     (pgdata / "pg_wal").mkdir()
     write(pgdata, fork, 8192, 16 << 20)
     world.remember(MINE)
     tested, answers = world.instance.rejoin, {"postgres-2": begun}
     assert not tested.follow(2, answers, Facts(lsn=fork))
-    [done] = world.actions.done
+    [done] = world.control.done
     assert done == "stop: its WAL ends in a partial record that postgres-2 never had"
     assert partial_record(pgdata, fork) == []
     assert tested.follow(2, answers, Facts(lsn=fork))
@@ -114,10 +118,12 @@ def test_data_that_never_becomes_consistent_is_cloned() -> None:
 
 
 def test_a_position_is_reported_only_when_all_wal_is_replayed() -> None:
-    status = NodeStatus("postgres-2", "standby", lsn=101, settled=True, memory=replace(MINE, history=SECOND))
+    status = NodeStatus(
+        "postgres-2", "standby", lsn=101, has_replayed_all_wal=True, vote_record=replace(MINE, history=SECOND)
+    )
     assert as_peer(status, 2).position == Position(Epoch(5), 101)
-    assert as_peer(replace(status, settled=False), 2).position == Position(NEVER, 0)
-    assert as_peer(replace(status, role="primary", leads=Epoch(5)), 2).leads == 5
+    assert as_peer(replace(status, has_replayed_all_wal=False), 2).position == Position(NEVER, 0)
+    assert as_peer(replace(status, role="primary", primary_in_epoch=Epoch(5)), 2).primary_in_epoch == 5
 
 
 def test_an_unreachable_instance_is_not_a_peer() -> None:
@@ -140,7 +146,7 @@ def test_a_due_election_starts_although_the_primary_still_claims_its_role(
 
 BOUND = replace(MINE, floor=Epoch(5), promise=Epoch(5))
 ASKED = replace(BOUND, promise=Epoch(7), holds=frozenset({Epoch(7)}))
-NEWER = replace(LEADER, name="postgres-0", leads=Epoch(6))
+NEWER = replace(LEADER, name="postgres-0", primary_in_epoch=Epoch(6))
 
 
 @pytest.mark.parametrize(
@@ -192,7 +198,7 @@ def test_an_attempt_that_fails_quickly_is_retried_soon() -> None:
     assert retries.failed(Epoch(5), 100, 5) == 50
 
 
-PLAN = Plan("postgres-2", Epoch(5), LEADER.memory.history, RejoinMethod.CLONE)  # type: ignore[union-attr]
+PLAN = Plan("postgres-2", Epoch(5), LEADER.vote_record.history, RejoinMethod.CLONE)  # type: ignore[union-attr]
 
 
 class Copying:
@@ -230,7 +236,7 @@ class Copying:
         self.locked = False
 
     def _fetch(self, *arguments: Any) -> None:
-        self.during.append((self.locked, self.volume.whole))
+        self.during.append((self.locked, self.volume.has_complete_data))
         if self.fails:
             raise self.fails
         self.volume.incoming.mkdir()
@@ -251,7 +257,11 @@ def copying(world: World, monkeypatch: pytest.MonkeyPatch) -> Copying:
 def test_an_instance_can_vote_while_it_clones_next_to_its_old_data(copying: Copying) -> None:
     copying.run()
     assert copying.during == [(False, True)]
-    assert (copying.data, copying.volume.whole, copying.volume.aside.exists()) == ("new", True, True)
+    assert (copying.data, copying.volume.has_complete_data, copying.volume.aside.exists()) == (
+        "new",
+        True,
+        True,
+    )
     assert copying.instance.voter.record == replace(BOUND, history=PLAN.history)
 
 
@@ -261,18 +271,20 @@ def test_without_free_space_the_old_data_is_deleted_first_and_no_longer_votes(co
     with pytest.raises(CommandFailed):
         copying.run()
     assert copying.during == [(False, False)]
-    assert (copying.data, Volume(copying.volume.root).whole) == (None, False), "after a crash, too"
+    assert (copying.data, Volume(copying.volume.root).has_complete_data) == (None, False), (
+        "after a crash, too"
+    )
     assert copying.instance.voter.record == BOUND, "the vote record is kept"
     copying.fails = None
     copying.run()
-    assert (copying.data, copying.volume.whole) == ("new", True)
+    assert (copying.data, copying.volume.has_complete_data) == ("new", True)
 
 
 def test_old_data_is_not_deleted_unless_other_standbys_have_it(copying: Copying) -> None:
     copying.free_mb, copying.held = 100, False
     with pytest.raises(NotEnoughSpace, match="is kept until enough other standbys acknowledge"):
         copying.run()
-    assert (copying.data, copying.volume.whole, copying.during) == ("old", True, [])
+    assert (copying.data, copying.volume.has_complete_data, copying.during) == ("old", True, [])
 
 
 def test_old_data_is_not_deleted_before_a_source_has_passed_a_new_scan(copying: Copying) -> None:
@@ -283,7 +295,7 @@ def test_old_data_is_not_deleted_before_a_source_has_passed_a_new_scan(copying: 
         with pytest.raises(NotEnoughSpace, match="until another instance passes a checksum scan"):
             copying.run()
         copying.world.sleep(10)
-    assert (copying.data, copying.volume.whole, asked) == ("old", True, ["postgres-2"] * 2)
+    assert (copying.data, copying.volume.has_complete_data, asked) == ("old", True, ["postgres-2"] * 2)
     others.say["postgres-2"] = replace(LEADER, verified_ago_s=25.0)
     copying.run()
     assert copying.data == "new"
@@ -291,7 +303,7 @@ def test_old_data_is_not_deleted_before_a_source_has_passed_a_new_scan(copying: 
 
 def plan_after_unlock(copying: Copying) -> Plan:
     copying.world.remember(MINE)
-    primary = replace(LEADER, memory=replace(LEADER.memory, unlocked=Epoch(5)))
+    primary = replace(LEADER, vote_record=replace(LEADER.vote_record, unlocked=Epoch(5)))
     assert copying.instance.rejoin.follow(2, {"postgres-2": primary}, Facts(lsn=101))
     assert copying.instance.voter.record.unlocked == 5, "as the next primary, it must report this too"
     return copying.instance.rejoin.planned
@@ -302,7 +314,11 @@ def test_data_that_diverged_by_ha_unlock_is_set_aside_instead_of_rewound(copying
     assert plan.way is RejoinMethod.CLONE
     copying.instance.resync.run(plan)
     assert copying.during == [(False, True)], "it can vote until the clone is complete"
-    assert (copying.data, copying.volume.whole, copying.volume.aside.exists()) == ("new", True, False)
+    assert (copying.data, copying.volume.has_complete_data, copying.volume.aside.exists()) == (
+        "new",
+        True,
+        False,
+    )
     assert (copying.volume.before / "PG_VERSION").read_text() == "old"
 
 
@@ -320,7 +336,11 @@ def test_a_corrupt_copy_replaces_nothing(copying: Copying, monkeypatch: pytest.M
         monkeypatch.setattr(repair_sources, name, lambda *_: None)
     with pytest.raises(repair_sources.NoIntactSource, match="postgres-2: corrupt pages"):
         copying.run()
-    assert (copying.data, copying.volume.whole, copying.volume.incoming.exists()) == ("old", True, False)
+    assert (copying.data, copying.volume.has_complete_data, copying.volume.incoming.exists()) == (
+        "old",
+        True,
+        False,
+    )
 
 
 def test_a_standby_that_cannot_link_its_files_is_cloned(
@@ -333,7 +353,7 @@ def test_a_standby_that_cannot_link_its_files_is_cloned(
     monkeypatch.setattr(link_standby.CatalogArchive, "link", link)
     monkeypatch.setattr(link_standby, "connect_to", lambda *_: SimpleNamespace(close=lambda: None))
     link_standby.link_or_clone(copying.instance, replace(PLAN, way=RejoinMethod.LINK))
-    assert (copying.data, copying.volume.whole) == ("new", True)
+    assert (copying.data, copying.volume.has_complete_data) == ("new", True)
 
 
 def test_the_files_that_a_rewind_has_written_are_verified(
@@ -363,12 +383,12 @@ def test_a_finished_clone_waits_for_the_candidate_that_this_instance_voted_for(
     copying.world.remember(ASKED)
 
     def led(_: float) -> None:
-        copying.world.others.say = {"postgres-0": replace(NEWER, leads=Epoch(7))}
+        copying.world.others.say = {"postgres-0": replace(NEWER, primary_in_epoch=Epoch(7))}
 
     monkeypatch.setattr(time, "sleep", led)
     with pytest.raises(Abandoned, match="postgres-0 is primary of the newer epoch 7"):
         copying.run()
-    assert (copying.data, copying.volume.whole) == ("old", True)
+    assert (copying.data, copying.volume.has_complete_data) == ("old", True)
 
 
 @pytest.mark.parametrize(
@@ -383,7 +403,7 @@ def test_a_standby_with_a_backlog_stops_receiving_before_it_compares_histories(
 ) -> None:
     world.remember(MINE)
     world.instance.voter.following = Epoch(0)
-    world.actions.upstream._in_agent = in_agent
-    world.actions.upstream.backlog._since = world.now - 1
+    world.control.upstream._in_agent = in_agent
+    world.control.upstream.backlog._since = world.now - 1
     assert not world.instance.rejoin.follow(2, {"postgres-2": LEADER}, facts)
     assert (world.instance.voter.following, world.instance.voter.record) == (None, MINE)

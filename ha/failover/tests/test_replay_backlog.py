@@ -54,8 +54,8 @@ def test_a_standby_votes_with_its_flushed_position_and_follows_before_it_has_rep
     assert not receivers()
 
     cluster.slow.sql("SELECT pg_wal_replay_resume()")
-    cluster.tick_until(lambda: cluster.actions.status().streaming)
-    assert not cluster.actions.upstream.in_agent
+    cluster.tick_until(lambda: cluster.control.status().streaming)
+    assert not cluster.control.upstream.in_agent
     commit(cluster)
     until(lambda: cluster.slow.sql("SELECT count(*) = 4 FROM t"))
 

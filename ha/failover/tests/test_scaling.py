@@ -30,19 +30,19 @@ def cluster(words: str, announced: int = 0) -> dict[str, NodeStatus | None]:
     ]
 
     def status(name: str, word: str) -> NodeStatus:
-        one = NodeStatus(name, "standby", memory=record, system_id="1", started_with=int(word[1]))
+        one = NodeStatus(name, "standby", vote_record=record, system_id="1", started_with=int(word[1]))
         if word[0] == "P":
             confirming = sum(int(replica.name[-1]) < members for replica in replicas)
             return replace(
                 one,
                 role="primary",
-                leads=LED,
+                primary_in_epoch=LED,
                 replicas=tuple(replicas),
                 confirming=confirming,
                 resizing_to=announced,
             )
         if word[0] == "B":
-            return replace(one, memory=replace(record, promise=Epoch(19), holds=frozenset({Epoch(19)})))
+            return replace(one, vote_record=replace(record, promise=Epoch(19), holds=frozenset({Epoch(19)})))
         return replace(one, streaming=word[0] != "s")
 
     return {name: None if word == "-" else status(name, word) for name, word in named.items()}
@@ -81,7 +81,7 @@ def test_the_primarys_next_step(
     settings: Settings, words: str, wanted: int, announced: int, successor: int | None, why: str
 ) -> None:
     answers = cluster(words)
-    me = next(one for one in answers.values() if one and one.leads)
+    me = next(one for one in answers.values() if one and one.primary_in_epoch)
     mine = replace(settings, me=me.name)
     planned = plan(mine.resized(me.started_with), mine.resized(wanted), me, answers)
     assert planned.announced == announced
@@ -142,12 +142,12 @@ def test_only_a_non_voting_instance_discards_foreign_data_and_only_for_an_acknow
     settings: Settings, words: str, ordinal: int, system_id: str, changes: dict, why: str | None
 ) -> None:
     primary, *_, me = cluster(words).values()
-    me = replace(me, system_id=system_id, memory=replace(me.memory, **changes))
+    me = replace(me, system_id=system_id, vote_record=replace(me.vote_record, **changes))
     found = why_foreign(settings.member_at(ordinal), me, primary)
     assert found is None if why is None else why in found
 
 
 def test_an_instance_that_has_never_been_voting_is_ignored(world: World) -> None:
     world.others.say = cluster("P3 S3 S3") | {"postgres-4": cluster("- - - - P5")["postgres-4"]}
-    world.others.extend(5, world.others.say.pop("postgres-1").memory, 100)
+    world.others.extend(5, world.others.say.pop("postgres-1").vote_record, 100)
     assert list(world.others.voter_statuses()) == ["postgres-0", "postgres-2"]

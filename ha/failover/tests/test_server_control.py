@@ -38,11 +38,11 @@ class Promoting:
         monkeypatch.setattr(server_control, "ensure_slots", lambda *_: self._step("slots"))
         monkeypatch.setattr(server_control, "write_epoch", lambda *_: self._step("the epoch's row"))
         monkeypatch.setattr(
-            self.instance.actions.promotions, "publish", lambda _: self._step("notify the others")
+            self.instance.control.promotions, "publish", lambda _: self._step("notify the others")
         )
 
     def _step(self, name: str) -> None:
-        self.steps.append(f"{name}, epoch {self.instance.voter.leads}")
+        self.steps.append(f"{name}, epoch {self.instance.voter.primary_in_epoch}")
         if name in self.fails:
             raise self.fails.pop(name)
 
@@ -59,7 +59,7 @@ def promoting(world: World, settings: Settings, monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_new_primary_is_announced_only_after_its_epoch_row_is_written(promoting: Promoting) -> None:
-    promoting.instance.actions.promote(SEVEN)
+    promoting.instance.control.promote(SEVEN)
     assert promoting.steps == [
         "slots, epoch None",
         "promote, epoch None",
@@ -83,8 +83,11 @@ def test_a_new_primary_is_announced_only_after_its_epoch_row_is_written(promotin
 )
 def test_a_harmless_failure_does_not_stop_a_promotion(promoting, step, error):
     promoting.fails[step] = error
-    promoting.instance.actions.promote(SEVEN)
-    assert (promoting.instance.voter.leads, promoting.instance.status().promotion_error) == (SEVEN, "")
+    promoting.instance.control.promote(SEVEN)
+    assert (promoting.instance.voter.primary_in_epoch, promoting.instance.status().promotion_error) == (
+        SEVEN,
+        "",
+    )
 
 
 @pytest.mark.parametrize(
@@ -98,8 +101,8 @@ def test_a_harmless_failure_does_not_stop_a_promotion(promoting, step, error):
 def test_after_a_failed_promotion_the_instance_is_a_standby_that_stands_back(world, promoting, step, error):
     promoting.fails[step] = error
     with pytest.raises(type(error)):
-        promoting.instance.actions.promote(SEVEN)
-    assert (promoting.instance.actions.standby, promoting.instance.voter.leads) == (True, None)
+        promoting.instance.control.promote(SEVEN)
+    assert (promoting.instance.control.standby, promoting.instance.voter.primary_in_epoch) == (True, None)
     assert promoting.instance.status().promotion_error == str(error)
     world.sleep(STAND_BACK_S[0])
     assert not promoting.instance.status().promotion_error
@@ -119,7 +122,7 @@ def test_the_pause_doubles_with_each_failed_promotion_and_ends_with_a_newer_epoc
 def test_a_winner_with_outdated_synchronous_standby_names_restarts_before_its_promotion(
     promoting: Promoting, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    acts = promoting.instance.actions
+    acts = promoting.instance.control
     monkeypatch.setattr(server_control, "standby_floor", lambda _: {})
     monkeypatch.setattr(acts.altered, "settle", lambda refused: {})
     monkeypatch.setattr("ha.net.certificate_reload.ensure", lambda *_: None)
@@ -131,13 +134,13 @@ def test_a_winner_with_outdated_synchronous_standby_names_restarts_before_its_pr
         "has won already" in promoting.instance.campaign.run("repmgrd has lost contact with the primary").why
     )
     acts.promote(SEVEN)
-    assert promoting.instance.voter.leads == SEVEN
+    assert promoting.instance.voter.primary_in_epoch == SEVEN
     assert "'ANY 2 (" in (promoting.instance.settings.run / "kube-flask.conf").read_text()
 
 
 def test_a_winner_that_votes_for_another_before_its_promotion_is_an_ordinary_standby(world: World) -> None:
     world.remember(WON)
-    world.actions.start_to_resume()
-    assert world.actions.resuming
+    world.control.start_to_resume()
+    assert world.control.resuming
     world.remember(replace(WON, promise=Epoch(17), holds=frozenset({Epoch(17)})))
-    assert not world.actions.resuming
+    assert not world.control.resuming

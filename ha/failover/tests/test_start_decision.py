@@ -25,7 +25,7 @@ PROMISED = Record(Epoch(4), Epoch(3), frozenset({Epoch(4)}), leading=Epoch(3), h
 
 
 def node(name: str, role: str, memory: Memory = FOLLOWED) -> NodeStatus:
-    return NodeStatus(name, role, timeline=3, lsn=5, settled=True, memory=memory)
+    return NodeStatus(name, role, timeline=3, lsn=5, has_replayed_all_wal=True, vote_record=memory)
 
 
 EMPTY = {"a": node("a", "empty", BLANK), "b": node("b", "empty", BLANK)}
@@ -33,8 +33,8 @@ SILENT = {"a": None, "b": None}
 STANDBYS = {"a": node("a", "standby"), "b": node("b", "standby")}
 STARTING = {"a": node("a", "starting"), "b": node("b", "starting")}
 ELECTING = {"a": node("a", "standby", PROMISED), "b": node("b", "standby", PROMISED)}
-UNACKNOWLEDGED = {**ELECTING, "a": replace(node("a", "primary", PROMISED), leads=Epoch(4))}
-REPLACED = {**ELECTING, "a": replace(node("a", "primary", PROMISED), leads=Epoch(4), confirming=1)}
+UNACKNOWLEDGED = {**ELECTING, "a": replace(node("a", "primary", PROMISED), primary_in_epoch=Epoch(4))}
+REPLACED = {**ELECTING, "a": replace(node("a", "primary", PROMISED), primary_in_epoch=Epoch(4), confirming=1)}
 BOUND = {"a": node("a", "standby", PROMISED), "b": None}
 
 

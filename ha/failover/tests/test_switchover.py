@@ -18,7 +18,9 @@ from ha.postgres.limits.disk_space import MB
 from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch, Lost, Record
 
-STANDBY = NodeStatus("postgres-1", "standby", lsn=101, settled=True, memory=Record(Epoch(3), Epoch(3)))
+STANDBY = NodeStatus(
+    "postgres-1", "standby", lsn=101, has_replayed_all_wal=True, vote_record=Record(Epoch(3), Epoch(3))
+)
 OTHER = replace(STANDBY, name="postgres-2")
 
 
@@ -31,12 +33,12 @@ OTHER = replace(STANDBY, name="postgres-2")
         ),
         pytest.param([STANDBY, OTHER], "postgres-2", ["postgres-2"], id="the requested one"),
         pytest.param([replace(STANDBY, lsn=100)], None, [], id="the checkpoint has not arrived"),
-        pytest.param([replace(STANDBY, whole=False)], None, [], id="an unfinished clone"),
+        pytest.param([replace(STANDBY, has_complete_data=False)], None, [], id="an unfinished clone"),
         pytest.param([replace(STANDBY, role="starting")], None, [], id="PostgreSQL is still starting"),
         pytest.param(
-            [replace(STANDBY, memory=Record(Epoch(4), Epoch(4)))], None, [], id="it follows another"
+            [replace(STANDBY, vote_record=Record(Epoch(4), Epoch(4)))], None, [], id="it follows another"
         ),
-        pytest.param([replace(STANDBY, memory=Lost("torn"))], None, [], id="it cannot vote"),
+        pytest.param([replace(STANDBY, vote_record=Lost("torn"))], None, [], id="it cannot vote"),
     ],
 )
 def test_only_a_standby_with_the_shutdown_checkpoint_is_a_target(
@@ -114,7 +116,10 @@ def test_the_command_targets_the_primary_with_the_highest_epoch() -> None:
 def test_a_primary_with_a_newer_epoch_completes_the_switchover(
     leads: list[Epoch | None], found: Epoch | None
 ) -> None:
-    answers = [None, *(NodeStatus(f"postgres-{i}", "primary", leads=epoch) for i, epoch in enumerate(leads))]
+    answers = [
+        None,
+        *(NodeStatus(f"postgres-{i}", "primary", primary_in_epoch=epoch) for i, epoch in enumerate(leads)),
+    ]
     result = newer_primary(answers, Epoch(3))
     assert (result and result.epoch) == found
 
@@ -132,4 +137,4 @@ def test_a_primary_with_a_newer_epoch_completes_the_switchover(
 def test_an_election_is_under_way_while_an_instance_is_a_candidate_or_being_promoted(
     memory: Record | Lost, under_way: bool
 ) -> None:
-    assert is_election_under_way([None, replace(STANDBY, memory=memory)], Epoch(3)) is under_way
+    assert is_election_under_way([None, replace(STANDBY, vote_record=memory)], Epoch(3)) is under_way

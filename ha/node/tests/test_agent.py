@@ -46,9 +46,9 @@ def test_a_standby_notices_the_end_of_recovery_without_a_poll(
     agent = Agent(settings)
     instance = agent._instance
     monkeypatch.setattr(
-        instance.actions, "status", lambda: NodeStatus("postgres-1", "standby", streaming=True)
+        instance.control, "status", lambda: NodeStatus("postgres-1", "standby", streaming=True)
     )
-    monkeypatch.setattr(instance.actions.sampler, "query_status", lambda: None)
+    monkeypatch.setattr(instance.control.sampler, "query_status", lambda: None)
     monkeypatch.setattr(background_tasks, "receivers", lambda: [os.getpid()])
     with subprocess.Popen(["sleep", "0.05"]) as startup:
         monkeypatch.setattr(background_tasks, "startup_process", lambda: startup.pid)

@@ -64,7 +64,7 @@ class Running:
         monkeypatch.setattr(Statistics, "has_work", lambda _: self.is_analyzing)
         agent = Agent(replace(settings, backup=backup_settings("volume")))
         self.instance = agent._instance
-        self.instance.actions.began.set()
+        self.instance.control.began.set()
         agent._owns_volume.set()
         for thread in agent._tasks.create():
             thread.start()

@@ -11,7 +11,7 @@ from ha.site.record import FILE, Role, SiteRecord
 
 class Pod:
     def __init__(self, volume):
-        self.me = SimpleNamespace(name="postgres-0", whole=True, major=17, site={})
+        self.me = SimpleNamespace(name="postgres-0", has_complete_data=True, major=17, site={})
         self.requests, self.error = [], None
         self.update = DataAnnotations(lambda: self.me, volume, self).update
 
@@ -23,7 +23,7 @@ class Pod:
 
 def test_the_version_follows_an_upgrade_and_the_restore_that_undoes_it(tmp_path):
     pod = Pod(tmp_path)
-    for pod.me.whole, pod.me.major in (
+    for pod.me.has_complete_data, pod.me.major in (
         (False, 18),
         (True, 17),
         (True, 17),

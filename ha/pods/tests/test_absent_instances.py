@@ -12,7 +12,7 @@ from ha.pods.absent_instances import AWAY, RETRY_S, SETTLED_S, AbsenceAnnotation
 from ha.postgres.monitoring.status import Answers, NodeStatus
 from ha.quorum.record import Epoch
 
-LEADS = NodeStatus("postgres-0", "primary", leads=Epoch(3))
+LEADS = NodeStatus("postgres-0", "primary", primary_in_epoch=Epoch(3))
 STREAMS = NodeStatus("postgres-1", "standby", streaming=True)
 CLONES = NodeStatus("postgres-1", "empty")
 LOST = NodeStatus("postgres-1", "standby")

@@ -38,7 +38,7 @@ class Cluster(Pods):
         return self.pods[name]["ready_at"] + for_s <= self.now
 
     def _statuses(self, me):
-        primary = NodeStatus(self.primary, "primary", leads=Epoch(1), confirming=1)
+        primary = NodeStatus(self.primary, "primary", primary_in_epoch=Epoch(1), confirming=1)
         standby = NodeStatus("", "standby", streaming=True, receiving_from=self.primary)
         return {
             name: None if not self._is_ready(name) else primary if name == self.primary else standby
@@ -195,7 +195,7 @@ def test_the_primarys_next_step(others, is_steady, expected):
     ],
 )
 def test_a_primary_of_an_older_release_prefers_the_updated_standby(of_primary, of_updated, avoided):
-    primary = NodeStatus("postgres-1", "primary", leads=Epoch(1), limits=of_primary)
+    primary = NodeStatus("postgres-1", "primary", primary_in_epoch=Epoch(1), limits=of_primary)
     limits = {"postgres-0": (790, 8), "postgres-2": reported_limits(of_updated, {"postgres-1": primary})}
     assert (
         with_higher_limits({name: NodeStatus(name, "standby", limits=has) for name, has in limits.items()})

@@ -187,7 +187,7 @@ class StandbyQueries:
         except (psycopg2.Error, OSError, CommandFailed) as error:
             log.debug("cannot check standby queries, will retry: %s", str(error).strip())
             self._release()
-        is_behind = self.sampler.status.role == "standby" and not self.sampler.status.settled
+        is_behind = self.sampler.status.role == "standby" and not self.sampler.status.has_replayed_all_wal
         return BUSY_S if self._readings or is_behind else None
 
     def run_once(self) -> None:
@@ -206,10 +206,10 @@ class StandbyQueries:
         self._release_awaited(now)
         if self._no_primary.update(following is None) > NO_PRIMARY_S and status.paused:
             self._resume()
-        if following is not None and status.settled and not locks_tables:
+        if following is not None and status.has_replayed_all_wal and not locks_tables:
             # Nothing blocks a replay that waits for more WAL.
             self._held_up.update(False)
-        elif following is None or not status.settled or now >= self._read_at + READING_EVERY_S:
+        elif following is None or not status.has_replayed_all_wal or now >= self._read_at + READING_EVERY_S:
             self._read_at = now
             query = BLOCKERS_AND_TABLES if locks_tables else f"SELECT ({BLOCKERS}), NULL"
             obstacle, tables = self._talk.ask(query, within_s=QUERY_TIMEOUT_S, **self.server.address)

@@ -111,7 +111,7 @@ class Sampler:
         deadline = time.monotonic() + within_s
         while True:
             now = self.query_status()
-            if now is not None and now.settled and now.lsn > checkpoint:
+            if now is not None and now.has_replayed_all_wal and now.lsn > checkpoint:
                 return True
             if time.monotonic() >= deadline:
                 return False

@@ -60,6 +60,14 @@ QUICK_LOGIN_S = 2.0
 HUNG_LOGIN_S = 10.0
 """A login that takes this long hangs. A lock that blocks all instances has shown on the primary by then."""
 ROLES = ("empty", "starting", "stopped", "standby", "primary")
+JSON_KEYS = {
+    "has_replayed_all_wal": "settled",
+    "vote_record": "memory",
+    "primary_in_epoch": "leads",
+    "has_complete_data": "whole",
+    "progressing_epoch": "assured",
+}
+"""The fields of NodeStatus that have another key in GET /status. Other releases read and write these keys."""
 
 
 class Position(NamedTuple):
@@ -88,17 +96,15 @@ class NodeStatus:
 
     Attributes:
         role: `empty` (no data), `starting` (PostgreSQL does not answer yet), `stopped`, `standby` or `primary`.
-        settled: all local WAL is replayed and no clone or rewind is unfinished, so `lsn` may be compared.
+        has_replayed_all_wal: `lsn` may be compared. False while a clone or rewind is unfinished.
         received: the LSN up to which a standby has received WAL since it was started.
         paused: WAL replay is paused.
         streaming: a walreceiver is connected, so this instance may acknowledge commits of its upstream.
-        memory: the vote record.
-        leads: the epoch of which this instance is the primary.
         following: the epoch for which its upstream is configured.
-        whole: no clone or rewind is unfinished.
+        has_complete_data: no clone or rewind is unfinished.
         confirming: the number of standbys that acknowledge this primary's commits.
         handing_over: a switchover away from this instance is under way.
-        assured: the epoch of the followed primary, if that primary has just reported replication progress.
+        progressing_epoch: the followed primary's epoch, if that primary has just reported replication progress.
         free_bytes: the volume's free space; None, like `size_bytes`, if it is unknown.
         limits: the parameter values that a standby must not have lower than its primary, always in the same order.
         archived: the segment up to which the archive is complete; empty from an older agent that is not primary.
@@ -125,7 +131,7 @@ class NodeStatus:
     role: str
     timeline: int = 0
     lsn: int = 0
-    settled: bool = False
+    has_replayed_all_wal: bool = False
     received: int = 0
     paused: bool = False
     streaming: bool = False
@@ -134,13 +140,13 @@ class NodeStatus:
     lag_bytes: int | None = None
     system_id: str | None = None
     note: str = ""
-    memory: Memory = UNREAD
-    leads: Epoch | None = None
+    vote_record: Memory = UNREAD
+    primary_in_epoch: Epoch | None = None
     following: Epoch | None = None
-    whole: bool = True
+    has_complete_data: bool = True
     confirming: int = 0
     handing_over: bool = False
-    assured: Epoch | None = None
+    progressing_epoch: Epoch | None = None
     free_bytes: int | None = None
     size_bytes: int | None = None
     limits: tuple[int, ...] = ()
@@ -179,17 +185,19 @@ class NodeStatus:
     @property
     def has_lost_record(self) -> bool:
         """Whether the agent has looked for its vote record, and found none that it can use."""
-        return isinstance(self.memory, Lost) and self.memory != UNREAD
+        return isinstance(self.vote_record, Lost) and self.vote_record != UNREAD
 
     @property
     def can_vote(self) -> bool:
         """Whether this instance has complete data and a vote record, as far as its agent knows."""
-        return self.whole and not self.has_lost_record
+        return self.has_complete_data and not self.has_lost_record
 
     @property
     def lacks_initial_data(self) -> bool:
         """Whether this standby has yet to reach the WAL of the first primary."""
-        return isinstance(self.memory, Record) and lacks_initial_data(self.memory, self.lsn, self.timeline)
+        return isinstance(self.vote_record, Record) and lacks_initial_data(
+            self.vote_record, self.lsn, self.timeline
+        )
 
     @property
     def why_unfit(self) -> str:
@@ -225,9 +233,9 @@ class NodeStatus:
     def to_json(self) -> dict[str, Any]:
         """Return the body of GET /status."""
         # This runs for every poll, and asdict would copy each value deeply first.
-        raw = {name: getattr(self, name) for name in self.__dataclass_fields__}
+        raw = {JSON_KEYS.get(name, name): getattr(self, name) for name in self.__dataclass_fields__}
         raw["replicas"] = [vars(replica) for replica in self.replicas]
-        raw |= {"memory": memory_to_json(self.memory), "lsn": show_lsn(self.lsn)}
+        raw |= {"memory": memory_to_json(self.vote_record), "lsn": show_lsn(self.lsn)}
         return {**raw, "in_recovery": self.in_recovery}
 
     @classmethod
@@ -236,11 +244,12 @@ class NodeStatus:
         try:
             if raw["role"] not in ROLES:
                 raise ValueError(f"unknown role {raw['role']!r}")
-            known = {name: raw[name] for name in cls.__dataclass_fields__ if name in raw}
+            keys = {name: JSON_KEYS.get(name, name) for name in cls.__dataclass_fields__}
+            known = {name: raw[key] for name, key in keys.items() if key in raw}
             known["lsn"] = parse_lsn(raw["lsn"])
-            known["memory"] = memory_from_json(raw["memory"])
-            for name in ("leads", "following", "assured"):
-                known[name] = None if raw[name] is None else Epoch(raw[name])
+            known["vote_record"] = memory_from_json(raw["memory"])
+            for name in ("primary_in_epoch", "following", "progressing_epoch"):
+                known[name] = None if (epoch := raw[keys[name]]) is None else Epoch(epoch)
             for name in ("limits", "corrupt", "suspect", "majors"):
                 known[name] = tuple(raw.get(name, ()))
             known["reaches"] = dict(raw.get("reaches", {}))
@@ -252,16 +261,16 @@ class NodeStatus:
 
 def as_peer(status: NodeStatus, ordinal: int) -> Peer:
     """Convert another instance's status into the input of the election logic."""
-    memory, where = status.memory, VotePosition(NEVER, 0)
-    replayed = status.role == "standby" and status.settled
+    memory, where = status.vote_record, VotePosition(NEVER, 0)
+    replayed = status.role == "standby" and status.has_replayed_all_wal
     if replayed and isinstance(memory, Record):
         where = position(memory, status.lsn)
     return Peer(
         ordinal,
-        status.memory,
-        leads=status.leads if status.role == "primary" else None,
+        status.vote_record,
+        primary_in_epoch=status.primary_in_epoch if status.role == "primary" else None,
         position=where,
-        whole=status.whole,
+        has_complete_data=status.has_complete_data,
         replayed=replayed,
         receiving=status.streaming,
         confirming=status.confirming,
@@ -329,8 +338,8 @@ def peers_of(settings: Settings, answers: Answers) -> list[Peer]:
 
 def primary_of(answers: Answers) -> NodeStatus | None:
     """Return the status of the primary with the highest epoch, or None."""
-    leaders = [answer for answer in answers.values() if answer and answer.leads is not None]
-    return max(leaders, key=lambda answer: answer.leads or 0, default=None)
+    leaders = [answer for answer in answers.values() if answer and answer.primary_in_epoch is not None]
+    return max(leaders, key=lambda answer: answer.primary_in_epoch or 0, default=None)
 
 
 def witnesses(record: Record, answers: Answers) -> int:
@@ -358,11 +367,11 @@ def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
 
 def is_steady(status: NodeStatus) -> bool:
     """Return whether an instance is a working primary or a streaming standby, with no election or switchover ahead."""
-    if not isinstance(status.memory, Record) or status.memory.holds or status.damage:
+    if not isinstance(status.vote_record, Record) or status.vote_record.holds or status.damage:
         return status.follows_archive
     if status.role == "primary":
         return (
-            status.leads is not None
+            status.primary_in_epoch is not None
             and is_confirmed(status)
             and not (status.handing_over or status.resizing_to)
         )
@@ -371,7 +380,7 @@ def is_steady(status: NodeStatus) -> bool:
 
 def epochs_seen(answers: Answers) -> tuple[Epoch, ...]:
     """Return the highest epoch known to each instance. A candidate must choose a higher one than all of them."""
-    return tuple(a.memory.highest for a in answers.values() if a and isinstance(a.memory, Record))
+    return tuple(a.vote_record.highest for a in answers.values() if a and isinstance(a.vote_record, Record))
 
 
 def brief(answers: Answers) -> str:
@@ -382,4 +391,8 @@ def brief(answers: Answers) -> str:
 def _one(answer: NodeStatus | None) -> str:
     if answer is None:
         return "does not respond"
-    return f"is {answer.role}" if answer.leads is None else f"is primary of epoch {answer.leads}"
+    return (
+        f"is {answer.role}"
+        if answer.primary_in_epoch is None
+        else f"is primary of epoch {answer.primary_in_epoch}"
+    )

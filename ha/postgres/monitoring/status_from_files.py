@@ -71,7 +71,7 @@ def status_from_wal(name: str, wal: Wal, *, streams: bool, upstream: str | None)
     if streams:
         return replace(status, streaming=True)
     return (
-        replace(status, settled=True)
+        replace(status, has_replayed_all_wal=True)
         if wal.consistent
         else replace(status, role="starting", note=INCONSISTENT)
     )

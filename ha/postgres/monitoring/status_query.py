@@ -52,7 +52,7 @@ def read_status(name: str, row: tuple[Any, ...]) -> NodeStatus:
         role="standby" if in_recovery else "primary",
         timeline=timeline,
         lsn=lsn,
-        settled=settled,
+        has_replayed_all_wal=settled,
         received=parse_lsn(received),
         paused=waiting == PAUSED,
         streaming=receiver == "streaming",

@@ -135,7 +135,7 @@ class LogicalSlots:
 
     def run_once(self) -> None:
         """On a primary, update synchronized_standby_slots. Raises OSError."""
-        leads, status = self._voter.leads, self._sampler.status
+        leads, status = self._voter.primary_in_epoch, self._sampler.status
         if leads is not None and status.role == "primary" and self._is_logical:
             self._update_list(leads, status)
 

@@ -114,11 +114,11 @@ def test_a_volume_without_pgdata_is_empty(volume: Volume) -> None:
 
 
 def test_data_is_complete_unless_a_rewind_is_unfinished(volume: Volume) -> None:
-    assert not volume.whole
+    assert not volume.has_complete_data
     make_data(volume.pgdata, "17")
-    assert volume.whole
+    assert volume.has_complete_data
     volume.note(rewinding=True)
-    assert not volume.whole
+    assert not volume.has_complete_data
 
 
 def test_data_is_removed_only_after_it_is_marked_as_unfinished(volume: Volume) -> None:
@@ -128,7 +128,7 @@ def test_data_is_removed_only_after_it_is_marked_as_unfinished(volume: Volume) -
     volume.note(rewinding=True)
     assert volume.inspect() == LocalData(present=True, damaged=True), "without its control file"
     volume.drop_data(OnInstance("postgres-2"))
-    assert (volume.empty, volume.whole, volume.pgdata.exists()) == (True, False, False)
+    assert (volume.empty, volume.has_complete_data, volume.pgdata.exists()) == (True, False, False)
 
 
 def test_the_reserve_is_released_to_write_the_upstream_on_a_full_disk(

@@ -185,7 +185,7 @@ def test_a_partial_last_record_leaves_nothing_to_replay(
             return (True, "0/2000", "0/1FC0", None, None, "00000001", None, None, "", None)
 
     server = postgres.Server(settings, Volume(tmp_path), lambda: None)
-    assert server.status(cast("Any", FakeSession())).settled is (length > 64)
+    assert server.status(cast("Any", FakeSession())).has_replayed_all_wal is (length > 64)
 
 
 REFUSALS = {

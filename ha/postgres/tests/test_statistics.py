@@ -105,7 +105,9 @@ def test_each_table_is_analyzed_once_without_blocking_clients(
 
 def test_an_analyze_from_before_the_promotion_does_not_count(postgres: Postgres) -> None:
     server = SimpleNamespace(connect=lambda name="": postgres.connect(name or "postgres"), pids={1})
-    counter = Statistics(cast(Any, server), lambda: NodeStatus("postgres-0", "primary", leads=Epoch(4)))
+    counter = Statistics(
+        cast(Any, server), lambda: NodeStatus("postgres-0", "primary", primary_in_epoch=Epoch(4))
+    )
     query(postgres, f"{TABLES} ANALYZE one")
     counter.run_once()
     for _ in range(2):

@@ -60,7 +60,11 @@ class ReplayBacklog:
         return self._end
 
     def _is_behind(self, status: NodeStatus) -> bool:
-        return status.in_recovery and not status.settled and has_record_after(self._pgdata, status.lsn)
+        return (
+            status.in_recovery
+            and not status.has_replayed_all_wal
+            and has_record_after(self._pgdata, status.lsn)
+        )
 
     def read_end(self, status: NodeStatus) -> tuple[int, int] | None:
         """Return the timeline and the end of the last whole record, by pg_waldump. No WAL may arrive meanwhile.

@@ -93,7 +93,7 @@ class WalSwitch:
 
     def _switch_if_due(self) -> None:
         now = time.monotonic()
-        if self._voter.leads is None or self._sampler.status.role != "primary":
+        if self._voter.primary_in_epoch is None or self._sampler.status.role != "primary":
             self._writes = None
             return
         self._writes = self._writes or Writes(now, now)

@@ -178,13 +178,13 @@ def _instance(instance: Instance) -> str:
     if instance.holds:
         parts.append(f"holds {', '.join(str(hold) for hold in instance.holds)}")
     if instance.primary:
-        parts.append(f"primary of {instance.leads}")
+        parts.append(f"primary of {instance.primary_in_epoch}")
     elif instance.upstream != NO_EPOCH:
         parts.append(f"receives from {instance.upstream}")
     if instance.backlog:
         parts.append(f"{instance.backlog} not replayed")
     parts += [f"voted for {epoch}: {position}" for epoch, position in instance.sent]
-    parts.append(f"log {_log(instance.log)}" if instance.whole else "its data is incomplete")
+    parts.append(f"log {_log(instance.log)}" if instance.has_complete_data else "its data is incomplete")
     return ", ".join(parts)
 
 

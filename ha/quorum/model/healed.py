@@ -37,7 +37,7 @@ def stuck(system: System, state: State) -> Iterator[tuple[str, str | None]]:
     reads the position from the files.
     """
     if _depends_on_first(state):
-        if state.instances[0].whole and len(_unfinished(state)) <= 1:
+        if state.instances[0].has_complete_data and len(_unfinished(state)) <= 1:
             yield "all return", recovers(system, state)
             yield "all restart", recovers(system, state, restarted=True)
         return
@@ -77,7 +77,7 @@ def dead_end(system: System, state: State) -> str | None:
 
 def _depends_on_first(state: State) -> bool:
     """Return whether ordinal 0 is or was the only voting instance, and no other has WAL of the grown cluster yet."""
-    others = [n for n in state.instances[1:] if n.whole and isinstance(n.record, Record)]
+    others = [n for n in state.instances[1:] if n.has_complete_data and isinstance(n.record, Record)]
     was_single = any(members == 1 for n in state.instances for members, _ in sizes_of(n.record))
     return was_single and all(1 in sizes_that_count(n.record, len(n.log)) for n in others)
 
@@ -85,7 +85,7 @@ def _depends_on_first(state: State) -> bool:
 def _unfinished(state: State) -> set[int]:
     """Return the ordinals with incomplete data, except those that have never been voting instances."""
     members = max(largest(n.record) for n in state.instances if not n.foreign)
-    return {i for i in range(members) if not state.instances[i].whole}
+    return {i for i in range(members) if not state.instances[i].has_complete_data}
 
 
 def recovers(
@@ -155,7 +155,10 @@ class Healed:
         if leader is None:
             return False
         streams = [
-            i in self.alive and n.upstream == leader.leads and n.whole and n.log == leader.log
+            i in self.alive
+            and n.upstream == leader.primary_in_epoch
+            and n.has_complete_data
+            and n.log == leader.log
             for i, n in enumerate(self.instances)
         ]
         if len(self.alive) == len(self.instances):
@@ -184,17 +187,19 @@ class Healed:
     def facts(self, i: int) -> Facts:
         """Return the facts that the agent of instance `i` observes on a working network."""
         instance = self.instances[i]
-        upstream = next((n for n in self._living() if n.leads == instance.upstream != NO_EPOCH), None)
+        upstream = next(
+            (n for n in self._living() if n.primary_in_epoch == instance.upstream != NO_EPOCH), None
+        )
         assured = upstream is not None and self._is_confirmed(upstream)
         return Facts(
             primary=instance.primary,
-            whole=instance.whole,
+            has_complete_data=instance.has_complete_data,
             receiving=instance.upstream != NO_EPOCH,
             replayed=i not in self.mute,
             following=Epoch(instance.upstream) if instance.upstream != NO_EPOCH else None,
             lsn=len(instance.log),
             confirming=self._confirming(instance) if instance.primary else 0,
-            assured=Epoch(instance.upstream) if assured else None,
+            progressing_epoch=Epoch(instance.upstream) if assured else None,
         )
 
     def _tick(self, i: int) -> None:
@@ -207,7 +212,9 @@ class Healed:
         # Model the random back-off of rule 15, which lets other instances run between a failing candidate's attempts.
         pause = self._failed[i]
         due = i not in self.mute and self._quiet > pause
-        rivals = (p for p in peers if p.whole and p.replayed and isinstance(p.memory, Record))
+        rivals = (
+            p for p in peers if p.has_complete_data and p.replayed and isinstance(p.vote_record, Record)
+        )
         rank = sum((p.position, -p.ordinal) > (self._position(instance), -i) for p in rivals)
         due = due and self._quiet > pause + rank
         match self.system.rules.decide(quorum, instance.record, self.facts(i), peers, election_due=due):
@@ -219,7 +226,7 @@ class Healed:
                 pass
             case Follow(ordinal) | Reclone(_, ordinal):
                 respondents = tuple((j, self.instances[j]) for j in self.alive)
-                begun = replace(instance, whole=False) if i in self.mute else instance
+                begun = replace(instance, has_complete_data=False) if i in self.mute else instance
                 self.put(i, steps.follow(begun, self.instances[ordinal], respondents))
             case StartElection():
                 self._start_election(i)
@@ -235,7 +242,9 @@ class Healed:
         if instance.foreign:
             self.put(i, self.system.steps[i].discard(instance))
             return True
-        barred = isinstance(instance.record, Record) and why_not_follow(instance.record, Epoch(leader.leads))
+        barred = isinstance(instance.record, Record) and why_not_follow(
+            instance.record, Epoch(leader.primary_in_epoch)
+        )
         if not barred or not self._quiet or self._switched_over:
             return False
         owner, self._switched_over = self.instances.index(leader), True
@@ -245,7 +254,7 @@ class Healed:
     def _stream(self, i: int) -> None:
         instance = self.instances[i]
         for leader in self._living():
-            if leader.leads == instance.upstream != NO_EPOCH:
+            if leader.primary_in_epoch == instance.upstream != NO_EPOCH:
                 self.put(i, self.system.steps[i].finish(instance, leader))
                 self.mute.discard(i)
 
@@ -300,9 +309,9 @@ class Healed:
             self._described[key] = Peer(
                 j,
                 instance.record,
-                Epoch(instance.leads) if instance.primary else None,
+                Epoch(instance.primary_in_epoch) if instance.primary else None,
                 self._position(instance),
-                whole=instance.whole,
+                has_complete_data=instance.has_complete_data,
                 replayed=replayed,
                 confirming=confirming,
                 lsn=len(instance.log) if replayed else 0,
@@ -318,11 +327,13 @@ class Healed:
         return [self.instances[i] for i in self.alive]
 
     def _leader(self) -> Instance | None:
-        primaries = (n for n in self._living() if n.primary and n.leads != EARLIER)
-        return max(primaries, key=lambda n: n.leads, default=None)
+        primaries = (n for n in self._living() if n.primary and n.primary_in_epoch != EARLIER)
+        return max(primaries, key=lambda n: n.primary_in_epoch, default=None)
 
     def _confirming(self, leader: Instance) -> int:
-        return sum(self.instances[i].upstream == leader.leads for i in self.alive if i < leader.members)
+        return sum(
+            self.instances[i].upstream == leader.primary_in_epoch for i in self.alive if i < leader.members
+        )
 
     def _sync_standbys(self, leader: Instance) -> int:
         return self.system.steps[0].quorum(leader).sync_standbys

@@ -98,7 +98,9 @@ def _with_distorted_peers(distort: Callable[[Peer], Peer]) -> Rules:
 
 
 def _knows_five(peer: Peer) -> Peer:
-    return replace(peer, memory=_with(peer.memory, merged(sizes_of(peer.memory), ((5, Epoch(-1)),))))
+    return replace(
+        peer, vote_record=_with(peer.vote_record, merged(sizes_of(peer.vote_record), ((5, Epoch(-1)),)))
+    )
 
 
 WEAKENED: Mapping[str, Rules] = {

@@ -214,12 +214,14 @@ def _leads_anyway(record: Memory, facts: Facts, epoch: Epoch) -> Bound | Refused
 
 
 def _half_cloned() -> Rules:
-    def whole(facts: Facts) -> Facts:
-        return replace(facts, whole=True)
+    def complete(facts: Facts) -> Facts:
+        return replace(facts, has_complete_data=True)
 
     return Rules(
-        consider=lambda quorum, record, facts, request: vote.consider(quorum, record, whole(facts), request),
-        answer=lambda record, facts, epoch: vote.answer(record, whole(facts), epoch),
+        consider=lambda quorum, record, facts, request: vote.consider(
+            quorum, record, complete(facts), request
+        ),
+        answer=lambda record, facts, epoch: vote.answer(record, complete(facts), epoch),
     )
 
 
@@ -251,7 +253,11 @@ def _lead_after_all(record: Memory, facts: Facts, epoch: Epoch) -> Bound | Refus
 
 
 def _next_epoch(quorum: Quorum, record: Memory, facts: Facts) -> Epoch | None:
-    return Epoch.above((record.highest,), quorum) if isinstance(record, Record) and facts.whole else None
+    return (
+        Epoch.above((record.highest,), quorum)
+        if isinstance(record, Record) and facts.has_complete_data
+        else None
+    )
 
 
 WEAKENED: Mapping[str, Rules] = {

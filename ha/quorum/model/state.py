@@ -54,22 +54,23 @@ class Volume(Enum):
 class Instance:
     """The state of one instance. Equal instances are interned as one object.
 
-    record, log and whole are on disk. primary and upstream (an epoch) are lost in a crash. sent: its votes in elections
-    that are still open. flushed: per epoch, the highest LSN that it acknowledged to that primary. The last two are
-    messages in flight, which a crash does not undo. backlog: the number of flushed records that are not replayed yet.
+    record, log and has_complete_data are on disk. primary and upstream (an epoch) are lost in a crash. sent: its votes
+    in elections that are still open. flushed: per epoch, the highest LSN that it acknowledged to that primary. The last
+    two are messages in flight, which a crash does not undo. backlog: the number of flushed records that are not
+    replayed yet.
     """
 
     record: Memory
     log: Log
     primary: bool = False
     upstream: int = NO_EPOCH
-    whole: bool = True
+    has_complete_data: bool = True
     sent: tuple[tuple[int, Position], ...] = ()
     flushed: tuple[tuple[int, int], ...] = ()
     backlog: int = 0
 
     # Derived fields, computed once because each instance is interned and read very often.
-    leads: int = field(init=False)
+    primary_in_epoch: int = field(init=False)
     asks: int = field(init=False)
     holds: tuple[Epoch, ...] = field(init=False)
     plain: bool = field(init=False)
@@ -81,14 +82,14 @@ class Instance:
     def __post_init__(self) -> None:
         """Compute the derived fields.
 
-        leads, asks: the instance's epoch as primary or as candidate, or NO_EPOCH. plain: `Steps.forget` has no outdated
-        message to remove from this state. members: the newest cluster size. foreign: the volume is from an earlier
-        cluster.
+        primary_in_epoch, asks: the instance's epoch as primary or as candidate, or NO_EPOCH. plain: `Steps.forget` has
+        no outdated message to remove from this state. members: the newest cluster size. foreign: the volume is from an
+        earlier cluster.
         """
         record = self.record if isinstance(self.record, Record) else Record()
         tidy = record.closed == NEVER and (record.leading == NEVER or record.promise == record.leading)
         for name, value in {
-            "leads": record.leading if self.primary else NO_EPOCH,
+            "primary_in_epoch": record.leading if self.primary else NO_EPOCH,
             "asks": NO_EPOCH if record.asking is None else record.asking,
             "holds": tuple(sorted(record.holds)),
             "plain": tidy and not self.sent and not self.flushed and self.upstream == NO_EPOCH,
@@ -115,7 +116,7 @@ class Instances:
             instance.log,
             instance.primary,
             instance.upstream,
-            instance.whole,
+            instance.has_complete_data,
             instance.sent,
             instance.flushed,
             instance.backlog,
@@ -124,9 +125,9 @@ class Instances:
         if kept is instance:
             floor = instance.record.floor if isinstance(instance.record, Record) else NEVER
             stream = (
-                instance.leads,
+                instance.primary_in_epoch,
                 instance.members if instance.primary else 0,
-                instance.whole,
+                instance.has_complete_data,
                 instance.upstream,
                 instance.flushed,
                 floor,
@@ -141,7 +142,7 @@ class Instances:
 def initial_instance(ordinal: int, members: int, volume: Volume) -> Instance:
     """Return an instance of a healthy cluster in its first epoch: ordinal 0 is primary, and the others stream."""
     if volume is Volume.EMPTY:
-        return Instance(BLANK, (), whole=False)
+        return Instance(BLANK, (), has_complete_data=False)
     record = replace(GENESIS, sizes=((members, GENESIS.leading),))
     if volume is Volume.FOREIGN:
         history, sizes = (Term(EARLIER, 0, 9),), ((5, EARLIER),)

@@ -71,7 +71,7 @@ class Steps:
         receiving, end = instance.upstream != NO_EPOCH, len(instance.log)
         return Facts(
             instance.primary,
-            instance.whole,
+            instance.has_complete_data,
             receiving,
             replayed=not instance.backlog,
             lsn=end - instance.backlog,
@@ -151,7 +151,7 @@ class Steps:
         assert isinstance(leader.record, Record)
         record = instance.record
         if isinstance(record, Lost):
-            lsns = {j: len(peer.log) for j, peer in peers if peer.whole}
+            lsns = {j: len(peer.log) for j, peer in peers if peer.has_complete_data}
             records = {j: peer.record for j, peer in peers}
             lost = {j for j, theirs in records.items() if isinstance(theirs, Lost)}
             begun = self.rules.rebuild(self.quorum(instance), records, lsns, lost)
@@ -163,19 +163,19 @@ class Steps:
         end = self.rules.wal_end(facts)
         assert end is not None
         way = self.rules.way_back(record.history, end, leader.record.history)
-        streams = instance.whole and way is RejoinMethod.STREAM
+        streams = instance.has_complete_data and way is RejoinMethod.STREAM
         history = leader.record.history if streams else None
-        bound = self.rules.follow(record, Epoch(leader.leads), history, sizes_of(leader.record))
+        bound = self.rules.follow(record, Epoch(leader.primary_in_epoch), history, sizes_of(leader.record))
         if not isinstance(bound, Bound):
             return None
-        after = replace(instance, record=bound.record, upstream=leader.leads)
+        after = replace(instance, record=bound.record, upstream=leader.primary_in_epoch)
         if (
             way is RejoinMethod.REWIND
-            and instance.whole
+            and instance.has_complete_data
             and _is_one_to_pg_rewind(record, len(instance.log), leader.record)
         ):
             return replace(after, record=adopt(bound.record, leader.record.history))
-        return after if streams else replace(after, whole=False, log=(), backlog=0)
+        return after if streams else replace(after, has_complete_data=False, log=(), backlog=0)
 
     @cached
     def finish(self, instance: Instance, leader: Instance) -> Instance | None:
@@ -183,7 +183,7 @@ class Steps:
         assert isinstance(instance.record, Record)
         assert isinstance(leader.record, Record)
         record = adopt(instance.record, leader.record.history)
-        return self._confirm(replace(instance, record=record, whole=True, log=leader.log))
+        return self._confirm(replace(instance, record=record, has_complete_data=True, log=leader.log))
 
     @cached
     def reconnect(self, instance: Instance, epoch: int) -> Instance | None:
@@ -214,7 +214,7 @@ class Steps:
     @cached
     def write(self, instance: Instance) -> Instance | None:
         """Flush a client's write on the primary."""
-        return replace(instance, log=(*instance.log, instance.leads))
+        return replace(instance, log=(*instance.log, instance.primary_in_epoch))
 
     @cached
     def crash(self, instance: Instance) -> Instance | None:
@@ -231,7 +231,11 @@ class Steps:
             is not None
         ):
             return self.lead_unvoted(after, epoch)
-        return self._promote(after, bound.record) if Act.RESUME in bound.acts and instance.whole else after
+        return (
+            self._promote(after, bound.record)
+            if Act.RESUME in bound.acts and instance.has_complete_data
+            else after
+        )
 
     @cached
     def step_down(self, instance: Instance) -> Instance | None:
@@ -242,14 +246,26 @@ class Steps:
     def lose(self, instance: Instance) -> Instance | None:
         """Lose the volume. Messages that the instance has sent stay in flight."""
         return replace(
-            instance, record=LOST, log=(), backlog=0, primary=False, upstream=NO_EPOCH, whole=False
+            instance,
+            record=LOST,
+            log=(),
+            backlog=0,
+            primary=False,
+            upstream=NO_EPOCH,
+            has_complete_data=False,
         )
 
     @cached
     def discard(self, instance: Instance) -> Instance | None:
         """Discard the record and data of an earlier cluster."""
         return replace(
-            instance, record=BLANK, log=(), backlog=0, primary=False, upstream=NO_EPOCH, whole=False
+            instance,
+            record=BLANK,
+            log=(),
+            backlog=0,
+            primary=False,
+            upstream=NO_EPOCH,
+            has_complete_data=False,
         )
 
     @cached

@@ -93,21 +93,25 @@ class Tracker:
         """
         budget = Budget(*(have - spent for have, spent in zip(shared.budget, cost, strict=True)))
         histories = dict(shared.histories)
-        histories.update((n.leads, n.log) for n in instances if n.primary)
+        histories.update((n.primary_in_epoch, n.log) for n in instances if n.primary)
         if cost.losses:
             self._drop_lost(instances, dict(shared.acked), histories)
         acked = self._acknowledge(instances, histories, dict(shared.acked))
-        live = {epoch for n, resume in zip(instances, resumes, strict=True) for epoch in (n.leads, resume)}
+        live = {
+            epoch
+            for n, resume in zip(instances, resumes, strict=True)
+            for epoch in (n.primary_in_epoch, resume)
+        }
         streaming = tuple(
             (
                 self._config.rules.unbound
                 or n.upstream in live
-                or (n.whole and len(n.log) < len(histories.get(n.upstream, ()))),
+                or (n.has_complete_data and len(n.log) < len(histories.get(n.upstream, ()))),
                 frozenset(e for e, lsn in n.flushed if e in live and lsn > acked.get(e, 0)),
             )
             for n in instances
         )
-        needed = {n.leads for n in instances}
+        needed = {n.primary_in_epoch for n in instances}
         needed.update(n.upstream for n, (matters, _) in zip(instances, streaming, strict=True) if matters)
         for epoch, log in histories.items():
             if epoch not in needed:
@@ -139,7 +143,7 @@ class Tracker:
             if not primary.primary:
                 continue
             quorum = self._config.rules.standby_names(steps.quorum(primary))
-            epoch, k, members = primary.leads, quorum.sync_standbys, instances[: quorum.members]
+            epoch, k, members = primary.primary_in_epoch, quorum.sync_standbys, instances[: quorum.members]
             confirmed = sorted((lsn for n in members for e, lsn in n.flushed if e == epoch), reverse=True)
             if not k:
                 acked[epoch] = len(primary.log)
@@ -173,7 +177,7 @@ class Tracker:
     def _resume_epoch(self, i: int, instance: Instance) -> int:
         """Return the epoch in which this instance would resume as primary after a crash, or NO_EPOCH."""
         restarted = self._steps[i].crash(instance)
-        self._resume_epochs[instance] = NO_EPOCH if restarted is None else restarted.leads
+        self._resume_epochs[instance] = NO_EPOCH if restarted is None else restarted.primary_in_epoch
         return self._resume_epochs[instance]
 
 
@@ -219,7 +223,11 @@ class System:
     def successors(self, state: State) -> Iterator[Step]:
         """Yield every step that any instance may take, with the resulting state."""
         asked = {instance.asks: i for i, instance in enumerate(state.instances) if instance.asks != NO_EPOCH}
-        led = {instance.leads: i for i, instance in enumerate(state.instances) if instance.leads != NO_EPOCH}
+        led = {
+            instance.primary_in_epoch: i
+            for i, instance in enumerate(state.instances)
+            if instance.primary_in_epoch != NO_EPOCH
+        }
         for i, instance in enumerate(state.instances):
             if instance.asks != NO_EPOCH:
                 yield from self._candidate(state, i, instance)
@@ -277,17 +285,17 @@ class System:
             return
         if self.rules.take_over:
             for label, after in self._maybe(
-                "step down", state, i, self.steps[i].step_down(instance), instance.leads
+                "step down", state, i, self.steps[i].step_down(instance), instance.primary_in_epoch
             ):
                 yield label, self._ask_to_take_over(after, i, instance)
         if state.shared.budget.writes:
             yield from self._maybe(
-                "write", state, i, self.steps[i].write(instance), instance.leads, Budget(writes=1)
+                "write", state, i, self.steps[i].write(instance), instance.primary_in_epoch, Budget(writes=1)
             )
 
     def _ask_to_take_over(self, state: State, i: int, stopped: Instance) -> State:
         candidates = {
-            (j, stopped.leads)
+            (j, stopped.primary_in_epoch)
             for j, instance in enumerate(state.instances)
             if instance.log == stopped.log and j != i
         }
@@ -313,7 +321,7 @@ class System:
                 yield from self._maybe("reconnect", state, i, steps.reconnect(instance, epoch), epoch)
         if instance.upstream != NO_EPOCH:
             yield from self._receive(state, i, instance, led.get(instance.upstream))
-        elif self.config.fetches and instance.whole and instance.asks == NO_EPOCH:
+        elif self.config.fetches and instance.has_complete_data and instance.asks == NO_EPOCH:
             yield from self._fetch(state, i, instance)
         if any(target == i for target, _ in state.shared.handoffs):
             yield from self._maybe("take_over", state, i, steps.take_over(instance), NO_EPOCH)
@@ -350,15 +358,15 @@ class System:
     def _follow(self, state: State, i: int, instance: Instance, owner: int) -> Iterator[Step]:
         steps, leader = self.steps[i], state.instances[owner]
         if instance.foreign and not leader.foreign:
-            if leader.leads in dict(state.shared.acked):
-                yield from self._maybe("discard", state, i, steps.discard(instance), leader.leads)
+            if leader.primary_in_epoch in dict(state.shared.acked):
+                yield from self._maybe("discard", state, i, steps.discard(instance), leader.primary_in_epoch)
             return
         for respondents in (
             [()] if isinstance(instance.record, Record) else self._respondents(state, (i, owner))
         ):
             after = steps.follow(instance, leader, respondents)
             if after is not None and self._may_follow(state, i, instance, owner, respondents):
-                yield from self._maybe("follow", state, i, after, leader.leads)
+                yield from self._maybe("follow", state, i, after, leader.primary_in_epoch)
 
     def _respondents(self, state: State, running: tuple[int, int]) -> Iterator[Respondents]:
         """Yield each set of peers that may answer an instance that has lost its vote record.
@@ -381,21 +389,27 @@ class System:
             return True
         steps, leader = self.steps[i], state.instances[owner]
         k = self.steps[owner].quorum(leader).sync_standbys
-        confirming = k if leader.leads in dict(state.shared.acked) else k - 1
+        confirming = k if leader.primary_in_epoch in dict(state.shared.acked) else k - 1
         peers = [
-            Peer(j, n.record, whole=n.whole, lsn=len(n.log))
+            Peer(j, n.record, has_complete_data=n.has_complete_data, lsn=len(n.log))
             for j, n in respondents or enumerate(state.instances[:MIN_CLUSTER_SIZE])
             if j not in (i, owner)
         ]
         peers.append(
-            Peer(owner, leader.record, Epoch(leader.leads), confirming=confirming, lsn=len(leader.log))
+            Peer(
+                owner,
+                leader.record,
+                Epoch(leader.primary_in_epoch),
+                confirming=confirming,
+                lsn=len(leader.log),
+            )
         )
         quorum, facts = steps.quorum(instance), steps.facts(instance)
         action = self.rules.decide(quorum, instance.record, facts, peers, election_due=False)
         return isinstance(action, Follow | Reclone)
 
     def _receive(self, state: State, i: int, instance: Instance, owner: int | None) -> Iterator[Step]:
-        if not instance.whole:
+        if not instance.has_complete_data:
             if owner is not None:
                 after = self.steps[i].finish(instance, state.instances[owner])
                 yield from self._maybe("finish", state, i, after, instance.upstream)
@@ -411,7 +425,7 @@ class System:
 
     def _fetch(self, state: State, i: int, instance: Instance) -> Iterator[Step]:
         for source in state.instances:
-            after = self.steps[i].fetch(instance, source) if source.whole else None
+            after = self.steps[i].fetch(instance, source) if source.has_complete_data else None
             if after is None:
                 continue
             # The local history must name the epoch that wrote the record, because votes rely on that.

@@ -48,7 +48,7 @@ def test_a_new_election_closes_the_previous_epoch() -> None:
     assert (begun.record.asking, begun.record.closed, begun.record.holds) == (16, 4, frozenset({16}))
 
 
-@pytest.mark.parametrize("facts", [Facts(primary=True), Facts(whole=False)])
+@pytest.mark.parametrize("facts", [Facts(primary=True), Facts(has_complete_data=False)])
 def test_a_primary_or_an_unfinished_clone_starts_no_election(facts: Facts) -> None:
     assert isinstance(start_election(QUORUM, CANDIDATE, facts), Silent)
     assert isinstance(start_election(QUORUM, Lost("torn"), FACTS), Silent)

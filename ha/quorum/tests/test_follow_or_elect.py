@@ -24,8 +24,8 @@ STANDBY = Record(promise=Epoch(0), floor=Epoch(0))
 HOLDING = Record(promise=Epoch(4), floor=Epoch(0), holds=frozenset({Epoch(4)}))
 CLOSED = Record(promise=Epoch(4), floor=Epoch(0), closed=Epoch(4))
 ASKING = Record(promise=Epoch(4), floor=Epoch(0), asking=Epoch(4), holds=frozenset({Epoch(4)}))
-LEADER = Peer(0, GENESIS, leads=Epoch(0))
-NEWER = Peer(1, Record(promise=Epoch(4), floor=Epoch(4), leading=Epoch(4)), leads=Epoch(4))
+LEADER = Peer(0, GENESIS, primary_in_epoch=Epoch(0))
+NEWER = Peer(1, Record(promise=Epoch(4), floor=Epoch(4), leading=Epoch(4)), primary_in_epoch=Epoch(4))
 ALONE = Facts()
 
 
@@ -57,7 +57,9 @@ def test_a_voter_is_released_when_the_candidate_closes_its_epoch() -> None:
 def test_without_a_primary_an_election_starts_when_it_is_due() -> None:
     assert isinstance(move(STANDBY, ALONE, Peer(1, STANDBY)), Stay)
     assert isinstance(move(STANDBY, ALONE, Peer(1, STANDBY), election_due=True), StartElection)
-    assert isinstance(move(STANDBY, Facts(whole=False), Peer(1, STANDBY), election_due=True), Stay)
+    assert isinstance(
+        move(STANDBY, Facts(has_complete_data=False), Peer(1, STANDBY), election_due=True), Stay
+    )
     assert isinstance(move(ASKING, ALONE, election_due=True, quorum=Quorum(1, 3, 1)), Stay)
 
 
@@ -102,7 +104,7 @@ def test_an_instance_without_its_record_waits_for_all_others_and_a_primary() -> 
     assert isinstance(begin, Reclone)
     assert (begin.ordinal, begin.record.promise) == (0, 0)
     assert isinstance(move(lost, ALONE, LEADER), Stay)
-    assert isinstance(move(lost, ALONE, follower, replace(LEADER, leads=None)), Stay)
+    assert isinstance(move(lost, ALONE, follower, replace(LEADER, primary_in_epoch=None)), Stay)
     assert isinstance(move(lost, ALONE, LEADER, Peer(1, ASKING)), Stay)
 
 

@@ -130,7 +130,7 @@ def member(ordinal: int, lsn: int = 100, epoch: int = 4) -> Peer:
 
 
 ME = member(0)
-EMPTY = Peer(1, LOST, whole=False, replayed=False)
+EMPTY = Peer(1, LOST, has_complete_data=False, replayed=False)
 
 
 @pytest.mark.parametrize(
@@ -143,15 +143,22 @@ EMPTY = Peer(1, LOST, whole=False, replayed=False)
         pytest.param(ME, [member(2)], "2 of 3 instances can vote and 2 are needed", id="enough for a vote"),
         pytest.param(
             ME,
-            [replace(EMPTY, leads=Epoch(5))],
+            [replace(EMPTY, primary_in_epoch=Epoch(5))],
             "ordinal 1 is the primary of epoch 5",
             id="a peer is primary",
         ),
         pytest.param(
-            replace(ME, leads=Epoch(6)), [], "ordinal 0 is the primary of epoch 6", id="it is primary itself"
+            replace(ME, primary_in_epoch=Epoch(6)),
+            [],
+            "ordinal 0 is the primary of epoch 6",
+            id="it is primary itself",
         ),
-        pytest.param(replace(ME, memory=LOST), [], "cannot become primary: no file; choose", id="no record"),
-        pytest.param(replace(ME, whole=False), [], "a clone or rewind is unfinished", id="half a clone"),
+        pytest.param(
+            replace(ME, vote_record=LOST), [], "cannot become primary: no file; choose", id="no record"
+        ),
+        pytest.param(
+            replace(ME, has_complete_data=False), [], "a clone or rewind is unfinished", id="half a clone"
+        ),
         pytest.param(
             replace(ME, replayed=False),
             [],

@@ -221,14 +221,14 @@ def test_a_follower_has_the_sizes_of_its_primary(memory: Record, reported: Pairs
 def test_a_non_voting_instance_follows_last(
     ordinal: int, memory: Memory, confirming: int, kind: type
 ) -> None:
-    leader = replace(peer(1, SHRUNK, AFTER), leads=Epoch(1), confirming=confirming)
+    leader = replace(peer(1, SHRUNK, AFTER), primary_in_epoch=Epoch(1), confirming=confirming)
     peers = [leader, *(peer(other, SHRUNK, AFTER) for other in {0, 2} - {ordinal})]
     assert type(next_action(quorum(ordinal, memory), memory, Facts(), peers, election_due=False)) is kind
 
 
 @pytest.mark.parametrize(("primary", "kind"), [(True, Stay), (False, StartElection)])
 def test_a_voting_instance_ignores_the_primary_of_an_earlier_cluster(primary: bool, kind: type) -> None:
-    me, peers = replace(THREE, leading=Epoch(0)), [Peer(3, FOREIGN, leads=FOREIGN.leading)]
+    me, peers = replace(THREE, leading=Epoch(0)), [Peer(3, FOREIGN, primary_in_epoch=FOREIGN.leading)]
     assert type(next_action(quorum(0, me), me, Facts(primary=primary), peers, election_due=True)) is kind
 
 
@@ -287,7 +287,7 @@ def test_which_peers_an_instance_without_a_record_waits_for(
     ],
 )
 def test_unlock_during_a_resize(me: Peer, peers: list[Peer], decided: Unlock | str) -> None:
-    found = may_unlock(quorum(me.ordinal, me.memory), me, peers)
+    found = may_unlock(quorum(me.ordinal, me.vote_record), me, peers)
     assert found == decided if isinstance(decided, Unlock) else decided in str(found)
 
 

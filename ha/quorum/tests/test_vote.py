@@ -91,7 +91,9 @@ def test_a_released_vote_is_not_given_again() -> None:
         pytest.param(Facts(primary=True, confirming=0), False, id="a primary without standbys"),
         pytest.param(Facts(primary=True, settling=True), True, id="a primary that was just promoted"),
         pytest.param(
-            Facts(receiving=True, assured=Epoch(0)), True, id="a standby whose primary reports progress"
+            Facts(receiving=True, progressing_epoch=Epoch(0)),
+            True,
+            id="a standby whose primary reports progress",
         ),
         pytest.param(Facts(receiving=True), False, id="a standby that is only connected"),
         pytest.param(Facts(voted_for=Epoch(5)), True, id="one that has just voted for another candidate"),
@@ -105,7 +107,7 @@ def test_an_instance_with_a_working_primary_refuses_and_records_nothing(facts: F
 def test_only_a_switchover_from_the_same_primary_overrides_its_report_of_progress(
     handoff: Epoch | None, refused: bool
 ) -> None:
-    assured = replace(STREAMING, assured=Epoch(3))
+    assured = replace(STREAMING, progressing_epoch=Epoch(3))
     assert isinstance(consider(QUORUM, STANDBY, assured, Request(SIX, handoff)), Refused) is refused
 
 
@@ -123,7 +125,7 @@ def test_with_five_instances_a_primary_with_one_standby_does_not_refuse() -> Non
 
 
 def test_an_unfinished_clone_or_a_lost_record_neither_votes_nor_refuses() -> None:
-    assert isinstance(consider(QUORUM, STANDBY, Facts(whole=False), Request(SIX)), Silent)
+    assert isinstance(consider(QUORUM, STANDBY, Facts(has_complete_data=False), Request(SIX)), Silent)
     assert isinstance(consider(QUORUM, Lost("torn"), DETACHED, Request(SIX)), Silent)
     assert isinstance(answer(Lost("torn"), DETACHED, SIX), Silent)
 
@@ -135,7 +137,7 @@ def test_an_unfinished_clone_or_a_lost_record_neither_votes_nor_refuses() -> Non
         pytest.param(replace(DETACHED, primary=True), id="its primary is still stopping"),
         pytest.param(replace(DETACHED, replayed=False), id="it still replays"),
         pytest.param(replace(DETACHED, replayed=False, flushed=200, receiving=True), id="its backlog grows"),
-        pytest.param(replace(DETACHED, whole=False), id="a rewind is unfinished"),
+        pytest.param(replace(DETACHED, has_complete_data=False), id="a rewind is unfinished"),
     ],
 )
 def test_a_position_that_may_still_change_is_not_reported(facts: Facts) -> None:

@@ -70,9 +70,9 @@ def test_the_failpoint_lock_off_disables_the_lock(settings: Settings) -> None:
 
 def test_stopping_postgresql_clears_the_role(settings: Settings) -> None:
     voter = Voter(settings)
-    voter.leads = voter.following = Epoch(3)
+    voter.primary_in_epoch = voter.following = Epoch(3)
     voter.stopped()
-    assert {voter.leads, voter.following} == {None}
+    assert {voter.primary_in_epoch, voter.following} == {None}
 
 
 def test_a_primary_keeps_its_own_cluster_size_after_voting_for_another(settings: Settings) -> None:
@@ -80,5 +80,5 @@ def test_a_primary_keeps_its_own_cluster_size_after_voting_for_another(settings:
     voter.persist(Record(Epoch(18), Epoch(4), sizes=((3, Epoch(4)), (5, Epoch(18)))))
     assert voter.quorum.sync_standbys == 2
     assert [voter.owner(Epoch(epoch)).ordinal for epoch in (4, 18)] == [1, 3], "4 is an older agent's"
-    voter.leads = Epoch(4)
+    voter.primary_in_epoch = Epoch(4)
     assert voter.quorum.sync_standbys == 1

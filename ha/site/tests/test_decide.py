@@ -33,10 +33,10 @@ SECOND = replace(SEALED, installation=THEIRS)
 ANNOUNCED = SWITCH._replace(kind=Kind.ACTIVE)
 
 VOTES = Record(EPOCH, EPOCH, history=(Term(Epoch(0), 0), Term(EPOCH, 0x1000)))
-ME = NodeStatus("postgres-1", "standby", lsn=END, memory=VOTES)
-DIVERGED = replace(ME, memory=replace(VOTES, history=VOTES.history[:1], lineage=LINEAGE))
-BEFORE_UNLOCK = replace(ME, memory=replace(DIVERGED.memory, lineage="20261228-120000-abcd"))
-CLONING_AFTER_UNLOCK = replace(ME, memory=replace(DIVERGED.memory, unlocked=EPOCH))
+ME = NodeStatus("postgres-1", "standby", lsn=END, vote_record=VOTES)
+DIVERGED = replace(ME, vote_record=replace(VOTES, history=VOTES.history[:1], lineage=LINEAGE))
+BEFORE_UNLOCK = replace(ME, vote_record=replace(DIVERGED.vote_record, lineage="20261228-120000-abcd"))
+CLONING_AFTER_UNLOCK = replace(ME, vote_record=replace(DIVERGED.vote_record, unlocked=EPOCH))
 
 
 def view(record, *peers, **changes):
@@ -83,12 +83,14 @@ CASES = {
     "not with WAL of another epoch": (view(ACTIVE, RETIRED, me=DIVERGED), None),
     "not after a vote": (
         view(
-            ACTIVE, RETIRED, me=replace(ME, memory=replace(VOTES, promise=Epoch(17), holds=frozenset({17})))
+            ACTIVE,
+            RETIRED,
+            me=replace(ME, vote_record=replace(VOTES, promise=Epoch(17), holds=frozenset({17}))),
         ),
         None,
     ),
     "not after following a newer primary": (
-        view(ACTIVE, RETIRED, me=replace(ME, memory=replace(VOTES, promise=Epoch(17), floor=Epoch(17)))),
+        view(ACTIVE, RETIRED, me=replace(ME, vote_record=replace(VOTES, promise=Epoch(17), floor=Epoch(17)))),
         None,
     ),
     "not one of an earlier term": (view(replace(PROMOTED, term=1), ARCHIVED), None),
@@ -103,14 +105,17 @@ CASES = {
     "archived data becomes the copy": (view(ARCHIVED), Do.KEEP),
     "also that of a standby that was down": (view(ACTIVE, ARCHIVED, is_running=False), Do.KEEP),
     "diverged data does not": (view(ACTIVE, ARCHIVED, me=DIVERGED), Do.DELETE),
-    "nor a half-rewound one": (view(ACTIVE, ARCHIVED, me=replace(ME, whole=False)), Do.DELETE),
+    "nor a half-rewound one": (view(ACTIVE, ARCHIVED, me=replace(ME, has_complete_data=False)), Do.DELETE),
     "nor a read replica's": (view(ACTIVE, ARCHIVED, ordinal=5), Do.DELETE),
     "data that `ha unlock` has left out is never deleted": (
         view(ACTIVE, ARCHIVED, me=BEFORE_UNLOCK),
         Do.SET_ASIDE,
     ),
     "nor while its clone is unfinished": (view(ACTIVE, ARCHIVED, me=CLONING_AFTER_UNLOCK), Do.SET_ASIDE),
-    "nor data without a vote record": (view(ACTIVE, ARCHIVED, me=replace(ME, memory=Lost(""))), Do.SET_ASIDE),
+    "nor data without a vote record": (
+        view(ACTIVE, ARCHIVED, me=replace(ME, vote_record=Lost(""))),
+        Do.SET_ASIDE,
+    ),
     "data that the archive lacks is never deleted": (
         view(replace(ARCHIVED, retirement=RETIREMENT._replace(archived=""))),
         Do.SET_ASIDE,

@@ -54,7 +54,9 @@ def test_a_deposed_site_sets_aside_what_the_repository_lacks(site, archive, lack
     elif lacks == "a segment":
         (volume.pgdata / "pg_wal" / Segment(2, 1).name).unlink()
     retire.archive_last_segments(site)
-    retire.give_up_data(site, next_action(view(site.record, me=replace(view(ACTIVE).me, whole=False))))
+    retire.give_up_data(
+        site, next_action(view(site.record, me=replace(view(ACTIVE).me, has_complete_data=False)))
+    )
     assert site.record.role is Role.STANDBY
     assert not volume.pgdata.exists()
     assert volume.before.exists() is (lacks != "nothing")

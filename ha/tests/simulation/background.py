@@ -32,7 +32,7 @@ class FailoverTasks(BackgroundTasks):
         instance, owned = self._instance, self._owns_volume
         return [
             *self._failure_detection(),
-            PeriodicTask("room", 1.0, instance.actions.sampler.measure_free_space),
+            PeriodicTask("room", 1.0, instance.control.sampler.measure_free_space),
             PeriodicTask("presence", 1.0, lambda: min(1.0, self._report_to_kubernetes()), after=owned),
             self._chore("acknowledged", self._note_acknowledged, after=owned),
             PeriodicTask("declared", 5.0, instance.declared.refresh, after=owned),

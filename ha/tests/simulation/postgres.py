@@ -148,7 +148,7 @@ class Postgres:
             "standby",
             wal.branch.timeline,
             self.node.disk.replayed,
-            settled=self.is_settled,
+            has_replayed_all_wal=self.is_settled,
             received=self.received,
             streaming=self.has_walreceiver,
             receiving_from=self.upstream[0] if self.upstream else None,

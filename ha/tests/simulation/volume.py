@@ -32,7 +32,7 @@ class Volume(Inert):
         return self._disk.wal is None
 
     @property
-    def whole(self) -> bool:
+    def has_complete_data(self) -> bool:
         """Whether there is data, and no rewind or clone of it is unfinished."""
         return self._disk.wal is not None and not self._disk.is_rewinding
 
@@ -84,7 +84,7 @@ class Volume(Inert):
 
     def inspect(self) -> LocalData:
         """Describe the data."""
-        return LocalData(present=not self.empty, damaged=not self.empty and not self.whole)
+        return LocalData(present=not self.empty, damaged=not self.empty and not self.has_complete_data)
 
     def disk_space(self) -> DiskSpace:
         """Return the free space."""

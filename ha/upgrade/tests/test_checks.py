@@ -9,7 +9,7 @@ from ha.quorum.record import Epoch
 from ha.upgrade import checks
 from ha.upgrade.pg_upgrade import explain, read_warnings, server_options
 
-PRIMARY = NodeStatus("postgres-0", "primary", leads=Epoch(15), majors=(17, 18))
+PRIMARY = NodeStatus("postgres-0", "primary", primary_in_epoch=Epoch(15), majors=(17, 18))
 STANDBY = NodeStatus("postgres-1", "standby", streaming=True, following=Epoch(15), majors=(17, 18))
 BACKUPS = {"error": "", "last": 1000, "broken": False}
 

@@ -20,8 +20,8 @@ from ha.upgrade.major_upgrade import MajorUpgrade
 NEW = Epoch(32)
 UPGRADED = replace(
     LEADER,
-    memory=Record(NEW, NEW, leading=NEW, history=(*HISTORY, Term(NEW, 9000, 2))),
-    leads=NEW,
+    vote_record=Record(NEW, NEW, leading=NEW, history=(*HISTORY, Term(NEW, 9000, 2))),
+    primary_in_epoch=NEW,
     major=18,
     system_id="180",
     started_with=3,
@@ -37,30 +37,30 @@ def test_a_primary_stops_reporting_its_upgrade_at_the_time_limit(world):
 
 
 def test_a_primary_without_upgraded_standbys_stops_at_the_time_limit(world):
-    world.actions.run_as_primary()
-    world.actions.confirmed.standbys = 0
+    world.control.run_as_primary()
+    world.control.confirmed.standbys = 0
     upgrade = MajorUpgrade(world.instance)
     upgrade.progress, upgrade._deadline = {"steps": []}, world.now + 1
     with pytest.raises(Abandoned, match="time limit"):
         upgrade._await_acknowledgement()
-    assert world.actions.done == ["stop at once: no standby was upgraded in time"]
+    assert world.control.done == ["stop at once: no standby was upgraded in time"]
 
 
 def test_a_primary_keeps_running_if_its_upgrade_is_cancelled_before_the_shutdown(world):
-    world.actions.run_as_primary()
+    world.control.run_as_primary()
     upgrade = MajorUpgrade(world.instance)
     upgrade.progress, upgrade._deadline = {"steps": []}, world.now + 60
-    upgrade._epoch = world.instance.voter.leads = FIVE
+    upgrade._epoch = world.instance.voter.primary_in_epoch = FIVE
     world.instance.cancelled = "the pod is terminating"
     with pytest.raises(Abandoned, match="terminating"):
         upgrade._replace_data(None, world.now + 300)
-    assert (world.actions.done, upgrade.holds_data, world.instance.is_upgrading) == ([], False, False)
+    assert (world.control.done, upgrade.holds_data, world.instance.is_upgrading) == ([], False, False)
 
 
 def test_upgraded_data_does_not_resume_the_old_epoch_after_a_crash(world):
     epoch, voter = Epoch(16), world.instance.voter
     world.remember(Record(epoch, epoch, leading=epoch, history=(*HISTORY, Term(epoch, 100, 3))))
-    peers = dict.fromkeys(("postgres-0", "postgres-2"), replace(ALONE, memory=BOUND))
+    peers = dict.fromkeys(("postgres-0", "postgres-2"), replace(ALONE, vote_record=BOUND))
 
     def start():
         return decide_start(voter.quorum, voter.load(empty=False), LocalData(present=True), peers, 60)
@@ -87,14 +87,14 @@ def test_data_of_another_major_version_never_streams(memory, facts, major, prima
 
 def test_a_read_replica_keeps_its_data_through_an_upgrade(settings):
     reader = settings.member_at(5)
-    before = replace(ALONE, memory=BOUND, following=FIVE, major=17, system_id="170")
+    before = replace(ALONE, vote_record=BOUND, following=FIVE, major=17, system_id="170")
     assert why_foreign(reader, before, UPGRADED) is None
     assert (
         why_foreign(reader, replace(before, major=18), UPGRADED) == "its data has another system identifier"
     )
-    record = replace(UPGRADED.memory, leading=Epoch(-1), lineage="old")
-    linked = replace(before, memory=record, major=18, system_id="180", following=NEW, streaming=True)
-    primary = replace(UPGRADED, memory=replace(UPGRADED.memory, lineage="new"))
+    record = replace(UPGRADED.vote_record, leading=Epoch(-1), lineage="old")
+    linked = replace(before, vote_record=record, major=18, system_id="180", following=NEW, streaming=True)
+    primary = replace(UPGRADED, vote_record=replace(UPGRADED.vote_record, lineage="new"))
     assert why_foreign(reader, linked, primary) is None
     assert (
         why_foreign(reader, replace(linked, streaming=False), primary) == "its data is from another lineage"
@@ -102,13 +102,19 @@ def test_a_read_replica_keeps_its_data_through_an_upgrade(settings):
 
 
 def test_a_read_replica_that_links_more_slowly_than_the_new_lineage_begins_keeps_its_data(settings):
-    reader, record = Member("postgres-reader-0"), replace(UPGRADED.memory, leading=Epoch(-1), lineage="old")
-    primary = replace(UPGRADED, memory=replace(UPGRADED.memory, lineage="new"))
-    replica = replace(ALONE, memory=replace(BOUND, lineage="old"), major=17, system_id="170")
+    reader, record = (
+        Member("postgres-reader-0"),
+        replace(UPGRADED.vote_record, leading=Epoch(-1), lineage="old"),
+    )
+    primary = replace(UPGRADED, vote_record=replace(UPGRADED.vote_record, lineage="new"))
+    replica = replace(ALONE, vote_record=replace(BOUND, lineage="old"), major=17, system_id="170")
     assert why_foreign(reader, replica, primary) is None
     mine = record
     for way in RejoinMethod.LINK, RejoinMethod.STREAM:
         mine = replace(mine, lineage=lineage_when_following(reader, mine, record, way))
-        assert why_foreign(reader, replace(replica, memory=mine, major=18, system_id="180"), primary) is None
+        assert (
+            why_foreign(reader, replace(replica, vote_record=mine, major=18, system_id="180"), primary)
+            is None
+        )
         assert lineage_when_following(settings.member_at(1), mine, record, way) == "old"
     assert lineage_when_following(reader, mine, record, RejoinMethod.CLONE) == "old"

@@ -112,18 +112,18 @@ def test_the_rules_are_read_from_the_mounted_files_too(world: World, tmp_path: P
 def test_new_rules_and_a_larger_volume_cause_one_reload_each(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    instance, actions, reloads = world.instance, world.instance.actions, []
+    instance, control, reloads = world.instance, world.instance.control, []
     mark_as_new(instance.volume.pgdata)
     world.observe(NodeStatus("postgres-1", "standby"))
-    actions.admission.publish(Epoch(1), is_open=True)
+    control.admission.publish(Epoch(1), is_open=True)
     monkeypatch.setattr(world.postgres, "reload", lambda: reloads.append(None))
     follow = FollowSettings(
-        actions.parameters,
+        control.parameters,
         instance.voter,
         world.postgres,
-        actions.sampler,
-        actions.admission,
-        actions.altered,
+        control.sampler,
+        control.admission,
+        control.altered,
     )
     ruled = Declared({}, {}, {}, pg_hba=(RULE,))
     for count, declared in enumerate((Declared({}, {}, {}), ruled, replace(ruled, sizing=sizing()))):

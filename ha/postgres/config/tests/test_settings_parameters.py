@@ -156,18 +156,18 @@ class Instance:
     """An instance with a running fake PostgreSQL and the given ALTER SYSTEM settings."""
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch, altered: str) -> None:
-        self.world, self.actions = world, world.instance.actions
+        self.world, self.control = world, world.instance.control
         self.follow = FollowSettings(
-            self.actions.parameters,
+            self.control.parameters,
             world.instance.voter,
             world.postgres,
-            self.actions.sampler,
-            self.actions.admission,
-            self.actions.altered,
+            self.control.sampler,
+            self.control.admission,
+            self.control.altered,
         )
         self.data = world.instance.volume.pgdata / "postgresql.auto.conf"
         self.data.write_text(altered)
-        self.actions.altered.begin()
+        self.control.altered.begin()
         self.reloads: list[None] = []
         monkeypatch.setattr(world.postgres, "reload", lambda: self.reloads.append(None))
         monkeypatch.setattr(settings_parameters, "ATTEMPTS", 100)
@@ -176,9 +176,9 @@ class Instance:
         self.world.instance.declared._now = Declared({}, {}, parameters)
 
     def start(self, *, refused: bool = False) -> Values:
-        self.actions._refused = refused
-        self.actions._apply_parameters()
-        return self.actions.altered.settle(refused=self.actions._refused)
+        self.control._refused = refused
+        self.control._apply_parameters()
+        return self.control.altered.settle(refused=self.control._refused)
 
 
 @pytest.fixture
@@ -208,8 +208,8 @@ def test_a_change_causes_exactly_one_reload(instance: Instance) -> None:
 
 def test_failed_starts_revert_declared_parameters_first_and_alter_system_second(instance: Instance) -> None:
     instance.start()
-    instance.actions.altered.came_up()
-    instance.actions.parameters = instance.actions.parameters.__class__(
+    instance.control.altered.came_up()
+    instance.control.parameters = instance.control.parameters.__class__(
         lambda: {"max_x": "2"}, instance.world.instance.volume.root, instance.world.instance.settings.run
     )
     instance.data.write_text("ssl_x = '1'\n")

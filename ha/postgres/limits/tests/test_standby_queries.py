@@ -235,7 +235,7 @@ def test_blockers_are_looked_for_unless_replay_waits_for_the_primarys_wal(
 ) -> None:
     server, voter, asked = Server(settings, Volume(settings.volume), lambda: None), Voter(settings), []
     server.where, voter.following = {}, FIVE
-    status = NodeStatus("postgres-1", "standby", streaming=streaming, settled=settled)
+    status = NodeStatus("postgres-1", "standby", streaming=streaming, has_replayed_all_wal=settled)
     monkeypatch.setattr(Sampler, "status", status)
     monkeypatch.setattr(standby_queries.SqlSession, "ask", lambda *sql, **_: (asked.append(sql), None))
     StandbyQueries(settings, voter, server, Sampler(server, settings.me)).run_once()

@@ -15,7 +15,12 @@ from ha.postgres.monitoring.status import CLOSED, NodeStatus
 from ha.postgres.sessions.sql import QueryFailed
 
 STREAMING = NodeStatus(
-    name="postgres-1", role="standby", lsn=7, settled=True, streaming=True, receiving_from="postgres-0"
+    name="postgres-1",
+    role="standby",
+    lsn=7,
+    has_replayed_all_wal=True,
+    streaming=True,
+    receiving_from="postgres-0",
 )
 
 
@@ -33,7 +38,7 @@ def test_a_standby_that_leaves_its_primary_is_still_a_standby() -> None:
     node = sampler()
     node.query_status()
     node.move(None)
-    assert (node.status.role, node.status.lsn, node.status.settled) == ("standby", 7, True)
+    assert (node.status.role, node.status.lsn, node.status.has_replayed_all_wal) == ("standby", 7, True)
     assert not node.status.streaming
     assert node.status.receiving_from is None
 

@@ -44,15 +44,26 @@ def test_a_status_survives_a_json_round_trip() -> None:
         2,
         77,
         True,
-        memory=GENESIS,
-        leads=Epoch(0),
+        vote_record=GENESIS,
+        primary_in_epoch=Epoch(0),
         replicas=(Replica("postgres-1", "streaming", "quorum", 0),),
     )
     assert NodeStatus.from_json(status.to_json()) == status
 
 
+def test_the_json_keeps_the_keys_that_other_releases_read() -> None:
+    data = {"has_replayed_all_wal": True, "has_complete_data": False, "vote_record": GENESIS}
+    status = NodeStatus(
+        "postgres-0", "primary", primary_in_epoch=Epoch(3), progressing_epoch=Epoch(2), **data
+    )
+    raw = status.to_json()
+    released = {"settled": True, "whole": False, "memory": GENESIS.to_json(), "leads": 3, "assured": 2}
+    assert {key: raw[key] for key in released} == released
+    assert NodeStatus.from_json(raw) == status
+
+
 def test_missing_free_space_and_unknown_keys_are_tolerated() -> None:
-    reported = NodeStatus("postgres-0", "standby", memory=GENESIS, free_bytes=5, size_bytes=10)
+    reported = NodeStatus("postgres-0", "standby", vote_record=GENESIS, free_bytes=5, size_bytes=10)
     assert reported.disk_space == DiskSpace(5, 10)
     old = {name: value for name, value in reported.to_json().items() if not name.endswith("_bytes")}
     assert NodeStatus.from_json(old).disk_space is None
@@ -79,7 +90,7 @@ def test_a_streaming_standby_is_parsed_and_ready() -> None:
         "postgres-0",
         True,
     )
-    assert status.settled
+    assert status.has_replayed_all_wal
     assert readiness(status).status == 200
 
 
@@ -94,13 +105,13 @@ def test_a_streaming_standby_is_parsed_and_ready() -> None:
 )
 def test_settled_means_that_all_local_wal_is_replayed(changes: dict[Any, Any], settled: bool) -> None:
     row = tuple(changes.get(i, value) for i, value in enumerate(STREAMING))
-    assert read_status("postgres-1", row).settled is settled
+    assert read_status("postgres-1", row).has_replayed_all_wal is settled
 
 
 def test_paused_replay_is_reported_and_not_settled() -> None:
     row = tuple({6: "RecoveryPause"}.get(i, value) for i, value in enumerate(STREAMING))
     status = read_status("postgres-1", row)
-    assert (status.paused, status.settled) == (True, False)
+    assert (status.paused, status.has_replayed_all_wal) == (True, False)
 
 
 def test_a_standby_without_upstream_is_not_ready() -> None:
@@ -130,7 +141,7 @@ def test_a_primary_is_parsed_with_its_standbys() -> None:
 
 def test_a_primary_is_ready_only_once_it_has_an_epoch() -> None:
     assert readiness(NodeStatus("a", "primary")).status == 503
-    assert readiness(NodeStatus("a", "primary", leads=Epoch(0))).status == 200
+    assert readiness(NodeStatus("a", "primary", primary_in_epoch=Epoch(0))).status == 200
 
 
 def held(monkeypatch: pytest.MonkeyPatch, polls: list[tuple[float, bool]]) -> list[float]:

@@ -65,7 +65,7 @@ def test_the_status_depends_on_consistency_and_streaming(
     wal: Wal, streams: bool, expected: tuple[str, bool, bool]
 ) -> None:
     found = status_from_wal("postgres-1", wal, streams=streams, upstream=None)
-    assert (found.role, found.settled, found.streaming) == expected
+    assert (found.role, found.has_replayed_all_wal, found.streaming) == expected
     assert (found.lsn, found.received) == (7, 7)
 
 
@@ -165,4 +165,4 @@ def test_the_wal_end_is_found_after_a_crash_in_a_transaction_with_many_savepoint
         found = until(read, within_s=10, every_s=0.1)
         with pytest.raises(psycopg2.OperationalError, match="not yet accepting connections"):
             crashed.connect()
-    assert (found.role, found.settled, found.lsn) == ("standby", True, flushed)
+    assert (found.role, found.has_replayed_all_wal, found.lsn) == ("standby", True, flushed)

@@ -95,7 +95,7 @@ class Slots(LogicalSlots):
 
 def test_synchronized_standby_slots_follows_the_streaming_standbys(settings: Settings) -> None:
     slots = Slots(settings)
-    slots.voter.leads = FIVE
+    slots.voter.primary_in_epoch = FIVE
     slots.look("primary")
     assert slots.server.reloads == 0, "a promotion needs no reload"
     slots.look("primary", "postgres-0", "postgres-2")
@@ -111,7 +111,7 @@ def test_synchronized_standby_slots_follows_the_streaming_standbys(settings: Set
 
 def test_a_restart_resets_synchronized_standby_slots(settings: Settings) -> None:
     slots = Slots(settings)
-    slots.voter.leads = FIVE
+    slots.voter.primary_in_epoch = FIVE
     slots.look("primary", "postgres-0")
     slots.begin()
     assert slots.config == f"synchronized_standby_slots = '{NO_STANDBY}'\n"
@@ -121,7 +121,7 @@ def test_a_restart_resets_synchronized_standby_slots(settings: Settings) -> None
 
 def test_synchronized_standby_slots_is_not_set_without_logical_wal(settings: Settings) -> None:
     slots = Slots(settings, "replica")
-    slots.voter.leads = FIVE
+    slots.voter.primary_in_epoch = FIVE
     slots.look("primary", "postgres-0")
     assert not (settings.run / "consumers.conf").exists()
     assert "standby_slots" not in (settings.run / "kube-flask.conf").read_text()

@@ -125,7 +125,9 @@ def test_a_standby_that_has_not_noticed_the_agents_wal_has_not_replayed_everythi
 ) -> None:
     (tmp_path / "pg_wal").mkdir()
     write(tmp_path, FORK, 104, FORK + 104)
-    sampler = Mock(query_status=lambda: NodeStatus("postgres-1", "standby", lsn=FORK, settled=True))
+    sampler = Mock(
+        query_status=lambda: NodeStatus("postgres-1", "standby", lsn=FORK, has_replayed_all_wal=True)
+    )
     upstream = Upstream(settings, Mock(), Mock(pgdata=tmp_path), Mock(), sampler, Mock(), Mock())
     upstream._receiver = receiver(tmp_path, end=FORK + 104)
     assert upstream.stop_in_agent()
