@@ -60,6 +60,14 @@ class History:
         """The lineage itself and those that it continues."""
         return {self.lineage, *self.stanza.continues}
 
+    def is_related_to(self, other: History) -> bool:
+        """Return whether one of the two lineages continues the other, or both continue a third."""
+        return bool(self.family & other.family)
+
+    def has_outlived(self, other: History) -> bool:
+        """Return whether this lineage went on archiving long after the other had stopped."""
+        return self.written > other.written + OUTLIVED_S
+
     def ended_before(self, other: History) -> bool:
         """Return whether this lineage stopped archiving when the other began, or earlier."""
         start = began(other.lineage)
@@ -110,7 +118,7 @@ def _replaces(new: History, old: History) -> bool:
     if _is_copy(new) and not _is_copy(old):
         return False
     is_same_installation = old.stanza.installation in ("", new.stanza.installation)
-    return is_same_installation and bool(new.family & old.family) and old.ended_before(new)
+    return is_same_installation and new.is_related_to(old) and old.ended_before(new)
 
 
 def _is_rival(other: History, own: History) -> bool:
@@ -119,8 +127,11 @@ def _is_rival(other: History, own: History) -> bool:
         return False
     if other.stanza.installation:
         # The installation may have moved to another namespace, or `own` may be an outdated copy of `other`.
-        return bool(other.family & own.family) and other.written > own.written + OUTLIVED_S
-    return other.lineage < min(own.family) or other.written > own.written - OVERLAP_S
+        return other.is_related_to(own) and other.has_outlived(own)
+    # Backups of older releases name no installation, so only their times can rule them out.
+    began_before_our_history = other.lineage < min(own.family)
+    was_written_as_late_as_ours = other.written > own.written - OVERLAP_S
+    return began_before_our_history or was_written_as_late_as_ours
 
 
 def current(histories: Sequence[History], installation: str) -> str:
@@ -160,11 +171,13 @@ def silent_for(histories: Sequence[History], family: Collection[str], now: float
 
 
 def _has_newer_data(other: History, chosen: History) -> bool:
+    """Return whether `other` may have writes that a restore of `chosen` would lack."""
     if not other.stanza.installation:
+        # Backups of older releases name no installation, so any lineage that began later may be the successor.
         return chosen.ended_before(other)
-    if chosen.stanza.installation in ("", other.stanza.installation) and chosen.ended_before(other):
-        return True
-    return bool(other.family & chosen.family) and other.written > chosen.written + OUTLIVED_S
+    is_same_installation = chosen.stanza.installation in ("", other.stanza.installation)
+    is_successor = is_same_installation and chosen.ended_before(other)
+    return is_successor or (other.is_related_to(chosen) and other.has_outlived(chosen))
 
 
 def newer_data_warning(histories: Sequence[History], lineage: str) -> str | None:

@@ -25,6 +25,7 @@ from ha.failover.election_timing import (
 from ha.failover.fencing import is_isolated
 from ha.failover.scaling import is_restart_due
 from ha.failover.start_decision import Resume, Start, StartStandby, decide_start
+from ha.postgres.limits.disk_space import standby_with_more_space
 from ha.postgres.monitoring.login_check import BLOCKED_S, SLOW_LOGIN_S, why_replace
 from ha.postgres.monitoring.status import NodeStatus, is_confirmed, primary_of, standbys_needed, witnesses
 from ha.quorum.follow_or_elect import StepDown
@@ -225,12 +226,28 @@ def has_more_wal(other: NodeStatus | None, me: NodeStatus) -> bool:
     return continues(me.vote_record.history, me.lsn, other.vote_record.history, other.lsn)
 
 
-def wal_source(now: Snapshot) -> str | None:
-    """Return the standby to fetch WAL from: it has more than this one, and cannot become primary."""
-    if now.me.why_unfit or primary_of(now.known) or now.other_election_s > 0 or not now.me.in_recovery:
-        return None
+def unfit_standby_ahead(now: Snapshot) -> str | None:
+    """Return the standby that has the most WAL beyond this one's, among those that cannot become primary."""
     ahead = [one for one in now.voters.values() if one and one.why_unfit and has_more_wal(one, now.me)]
     return max(ahead, key=lambda one: one.lsn).name if ahead else None
+
+
+def why_not_fetch_wal(now: Snapshot) -> str | None:
+    """Return why this instance must not fetch WAL from another standby now, or None."""
+    if not now.me.in_recovery:
+        return "PostgreSQL does not run as a standby"
+    if now.me.why_unfit:
+        return f"this instance cannot become primary either: {now.me.why_unfit}"
+    if primary := primary_of(now.known):
+        return f"{primary.name} is primary"
+    if now.other_election_s > 0:
+        return "another election is running"
+    return None
+
+
+def wal_source(now: Snapshot) -> str | None:
+    """Return the standby to fetch WAL from now, or None."""
+    return None if why_not_fetch_wal(now) else unfit_standby_ahead(now)
 
 
 @timed
@@ -431,6 +448,25 @@ def intact_successor(now: Snapshot) -> str | None:
     if len(intact) <= now.quorum.sync_standbys:
         return None
     return min(intact, key=lambda one: (bool(one.corrupt), one.login_rank, one.name)).name
+
+
+def successor_with_more_space(now: Snapshot) -> str | None:
+    """Return the streaming standby with the most free space, if this primary is short of space and that one is not."""
+    streaming = {replica.name for replica in now.me.replicas if replica.state == "streaming"}
+    spaces = {name: one.disk_space for name, one in now.voters.items() if one and name in streaming}
+    return standby_with_more_space(now.me.disk_space, spaces)
+
+
+def why_not_switch_over_for_space(now: Snapshot) -> str | None:
+    """Return why a primary that is short of space stays primary, or None."""
+    has_failed = now.last(Cause.DISK_SPACE).failures > 0
+    stays_full = now.held_s(is_volume_full) >= timeouts.STILL_FULL_S
+    pause_s = timeouts.SWITCHOVER_AGAIN_S if has_failed or stays_full else timeouts.FULL_COOLDOWN_S
+    if successor_with_more_space(now) is None:
+        return "no streaming standby has enough free space"
+    if now.ago_s(Cause.DISK_SPACE) < pause_s:
+        return f"the last attempt was less than {pause_s:.0f} s ago"
+    return None
 
 
 @timed

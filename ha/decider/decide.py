@@ -40,7 +40,7 @@ from ha.failover import start_decision
 from ha.failover.election_timing import next_step
 from ha.failover.non_voting import why_foreign
 from ha.failover.unlock import decide_unlock, with_names
-from ha.postgres.limits.disk_space import MB, standby_with_more_space
+from ha.postgres.limits.disk_space import MB
 from ha.postgres.monitoring.status import epochs_seen, is_confirmed, primary_of
 from ha.quorum import follow_or_elect as quorum
 from ha.quorum.candidacy import close
@@ -305,13 +305,9 @@ def reclone_for_missing_wal(now: Snapshot) -> Action | None:
     """Reclone a standby if the primary has removed its next WAL segment, or if no WAL has arrived for a long time."""
     primary, needed, oldest = now.followed, now.evidence.next_segment, now.evidence.oldest_segment
     no_wal_s = now.held_s(when.last_wal_received)
-    if (
-        no_wal_s < timeouts.MISSING_WAL_S
-        or now.me.streaming
-        or primary is None
-        or needed is None
-        or oldest is None
-    ):
+    if no_wal_s < timeouts.MISSING_WAL_S or now.me.streaming:
+        return None
+    if primary is None or needed is None or oldest is None:
         return None
     if needed < oldest:
         return Reclone(f"{primary.name} has removed WAL that this standby needs", primary)
@@ -388,23 +384,17 @@ def switch_over_to_terminate(now: Snapshot) -> Action | None:
 def switch_over_for_space(now: Snapshot) -> Action | None:
     """Switch over to a streaming standby with more free space when the volume fills up."""
     space = now.me.disk_space
-    streaming = {replica.name for replica in now.me.replicas if replica.state == "streaming"}
-    spaces = {name: one.disk_space for name, one in now.voters.items() if one and name in streaming}
-    is_urgent = (
-        now.last(Cause.DISK_SPACE).failures or now.held_s(when.is_volume_full) >= timeouts.STILL_FULL_S
-    )
-    pause_s = timeouts.SWITCHOVER_AGAIN_S if is_urgent else timeouts.FULL_COOLDOWN_S
-    if space and now.ago_s(Cause.DISK_SPACE) >= pause_s and (to := standby_with_more_space(space, spaces)):
-        return SwitchOver(Cause.DISK_SPACE, to, f"{space.free // MB} MB are left on this volume")
-    return None
+    if space is None or not space.is_short or when.why_not_switch_over_for_space(now):
+        return None
+    why = f"{space.free // MB} MB are left on this volume"
+    return SwitchOver(Cause.DISK_SPACE, when.successor_with_more_space(now), why)
 
 
 def switch_over_for_damage(now: Snapshot) -> Action | None:
     """Switch over to an intact standby if this primary cannot open its databases. It is then recloned."""
-    if (
-        now.held_s(when.intact_successor) <= timeouts.DAMAGED_S
-        or now.ago_s(Cause.DAMAGE) < timeouts.REPAIR_AGAIN_S
-    ):
+    is_lasting = now.held_s(when.intact_successor) > timeouts.DAMAGED_S
+    has_just_tried = now.ago_s(Cause.DAMAGE) < timeouts.REPAIR_AGAIN_S
+    if not is_lasting or has_just_tried:
         return None
     return SwitchOver(Cause.DAMAGE, when.intact_successor(now), now.me.damage)
 
@@ -412,9 +402,8 @@ def switch_over_for_damage(now: Snapshot) -> Action | None:
 def switch_over_for_repair(now: Snapshot) -> Action | None:
     """Switch over to a verified standby, so that this instance can be recloned."""
     step, last = when.repair_step(now), now.last(Cause.CORRUPTION)
-    if not isinstance(step, repair.SwitchOver) or (
-        last.failures and now.at - last.at < timeouts.REPAIR_AGAIN_S
-    ):
+    has_just_failed = last.failures and now.at - last.at < timeouts.REPAIR_AGAIN_S
+    if not isinstance(step, repair.SwitchOver) or has_just_failed:
         return None
     return SwitchOver(Cause.CORRUPTION, step.to, f"corrupt pages in {', '.join(now.me.corrupt)}")
 

@@ -8,7 +8,13 @@ from ha.base.logs import FailureLog
 from ha.base.timeouts import CANDIDACY_S, TICK_S
 from ha.corruption.repair_decision import describe
 from ha.decider.action import Action, Elect, Wait, kind_of
-from ha.decider.conditions import repair_step, writes_wait
+from ha.decider.conditions import (
+    repair_step,
+    unfit_standby_ahead,
+    why_not_fetch_wal,
+    why_not_switch_over_for_space,
+    writes_wait,
+)
 from ha.decider.decide import decide
 from ha.decider.executor import FAILURES, Executor
 from ha.decider.observe import Observer, current_state
@@ -35,7 +41,7 @@ class Decider:
         self._failures = FailureLog(log)
         self._observer = Observer(instance, self._executor, site)
         self._last: object = None
-        self._shrunk = LogOnce()
+        self._shrunk, self._postponed = LogOnce(), LogOnce()
         self.requests = Requests(instance.wake.set)
         self.upgrade = self._executor.upgrade
 
@@ -125,7 +131,25 @@ class Decider:
         if now.record and len(now.wanted.members) == 1 < now.quorum.members:
             # The scaling plan says this only on a primary, and the last instance of a cluster is none.
             self._shrunk.say(why_not_one(now.quorum.members))
+        if postponed := _postponed_remedy(now):
+            self._postponed.say(postponed)
+        elif now.operation:
+            self._postponed.last = ""
         note = describe(step) if (step := repair_step(now)) else ""
         if note and note != control.repair_note:
             log.warning("this instance has corrupt pages; %s", note)
         instance.scaling, control.repair_note = now.scaling, note
+
+
+def _postponed_remedy(now: Snapshot) -> str:
+    """Say why the agent does not take a remedy that an operator would expect; empty if there is none."""
+    is_short = now.me.disk_space is not None and now.me.disk_space.is_short
+    if now.state is State.PRIMARY and is_short and (why := why_not_switch_over_for_space(now)):
+        return f"no switchover, although the volume is short of space: {why}"
+    if (
+        now.state is State.DETACHED
+        and (ahead := unfit_standby_ahead(now))
+        and (why := why_not_fetch_wal(now))
+    ):
+        return f"no WAL is fetched from {ahead}, although it has more: {why}"
+    return ""

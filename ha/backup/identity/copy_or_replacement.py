@@ -119,6 +119,14 @@ def at_start(
     """Return an instance's identity when its agent starts.
 
     stored: the one on its volume. names_lineage: `restore.lineage` is a lineage's ID. purpose: `restore.purpose`.
+
+    | the volume has | ID | standing, unless `purpose` sets it |
+    |---|---|---|
+    | no identity, and data | new | original |
+    | no identity and no data | new | undecided if `names_lineage`, else original |
+    | the identity of another namespace or StatefulSet | new | undecided; a copy stays one |
+    | the identity of this name in another Kubernetes cluster | new | moved; a copy or an undecided one stays that |
+    | the identity of this place, or either place is unknown | kept | kept |
     """
     if stored and stored.is_inert and not (has_data or stored.revision):
         # That was a guess from settings that may have changed since.
@@ -149,16 +157,26 @@ def after_restore(me: Installation, source: Installation, *, silent_s: float, is
     """Return the identity of an installation that has restored `source`'s backup without `restore.purpose`.
 
     silent_s: for how long the source has archived nothing. is_own: the data has been this installation's before.
+
+    | the first case that applies | standing |
+    |---|---|
+    | it is a copy, or an earlier decision left it undecided | kept |
+    | the data is its own, and it has decided before | kept |
+    | the data is its own | that of the backup if the IDs are equal, else original |
+    | the source may still run | undecided |
+    | the source was a copy or undecided | that of the source |
+    | otherwise | replacement |
     """
-    if me.standing is Standing.COPY or (me.revision and (is_own or me.is_inert)):
+    has_decided = me.revision > 0
+    if me.standing is Standing.COPY or (has_decided and (is_own or me.is_inert)):
         return me
     if is_own:
         # The identity may have been lost with the volumes.
         return me._decided(source.standing if source.id == me.id else Standing.ORIGINAL)
-    is_successor = source.place.is_same(me.place) or (
-        source.place.name == me.place.name and silent_s > SILENT_S
-    )
-    if not is_successor:
+    # Two installations cannot run in one place. In another Kubernetes cluster, only the source's silence is evidence.
+    took_its_place = source.place.is_same(me.place)
+    took_its_name_after_a_failure = source.place.name == me.place.name and silent_s > SILENT_S
+    if not (took_its_place or took_its_name_after_a_failure):
         return me._decided(Standing.UNDECIDED, source.place.name)
     # A copy that restores its own backups remains a copy.
     return me._decided(source.standing if source.is_inert else Standing.REPLACEMENT, source.place.name)

@@ -66,6 +66,23 @@ def test_a_primary_that_is_low_on_space_switches_over_to_a_streaming_standby(swi
     assert switchovers.calm_s < timeouts.DRAIN_LOAD_S
 
 
+def test_the_log_says_once_why_a_primary_that_is_low_on_space_stays_primary(world, switchovers, caplog):
+    def reasons():
+        return [line.partition(": ")[2] for line in caplog.messages if line.startswith("no switchover")]
+
+    caplog.set_level("INFO")
+    roomy, world.others.say = world.others.say, {"postgres-0": FOLLOWER}
+    switchovers.ticks(5)
+    assert reasons() == []
+    assert switchovers.ticks(5, free_mb=100) == []
+    world.others.say = roomy
+    assert len(switchovers.ticks(5, free_mb=100)) == 1
+    assert reasons() == [
+        "no streaming standby has enough free space",
+        "the last attempt was less than 30 s ago",
+    ]
+
+
 def test_only_a_volume_that_stays_full_overrides_a_recent_switchover(switchovers):
     switchovers.outcome = DONE
     # Repeatedly a query fills the volume, fails, and frees the space.
