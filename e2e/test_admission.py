@@ -14,11 +14,11 @@ from cluster.kubectl import Kubectl as PlainKubectl
 from cluster.manifests import documents
 from cluster.settings import Settings
 from e2e.support import helm
+from e2e.support.helm import Release
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.pod_policy import BASELINE, create, enforced, refusal
 from e2e.support.waiting import eventually
-from e2e.test_helm import Release
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 

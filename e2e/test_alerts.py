@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from e2e.test_monitoring import NEEDS_APT, prometheus_binary
+from e2e.support.prometheus import NEEDS_APT, prometheus_binary
 from synth.alerts import rules
 from synth.settings.load import load
 

@@ -7,6 +7,7 @@ import json
 import time
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -79,8 +80,7 @@ class Applications:
         primary = self.other.healthy_primary()
         for writer in self.writers:
             writer.wait_steady()
-            psql = "exec", primary, "--container=postgres", "--", "psql", f"--dbname={writer.application}"
-            writer.assert_nothing_lost(lambda query, psql=psql: self.other(*psql, "-qAtc", query))
+            writer.assert_nothing_lost(partial(self.other.psql, primary, database=writer.application))
         return primary
 
     def roll_out(self, workload: str) -> None:
@@ -239,11 +239,10 @@ def test_a_drained_nodes_pooler_outlives_its_client(
     client["spec"]["containers"][0] |= {"command": ["sh", "-c"], "args": [SLOW_TO_STOP], "env": [url]}
     (tmp_path / "client.json").write_text(json.dumps(client))
     other("apply", f"--filename={tmp_path / 'client.json'}")
-    psql = "exec", primary, "--container=postgres", "--", "psql", "--dbname=graphile", "-qAtc"
-    pooler = eventually(lambda: other(*psql, "TABLE steps").strip(), bool, within=DEADLINES.served)
+    pooler = eventually(lambda: other.psql(primary, "TABLE steps", "graphile"), bool, within=DEADLINES.served)
     local = "--selector=app.kubernetes.io/name=pgpool", f"--field-selector=spec.nodeName={node}"
     assert pooler in other("get", "pods", *local, "--output=jsonpath={.items[*].status.podIP}").split()
 
     with injected(target, "node-drained", node):
-        assert set(other(*psql, "TABLE steps").split()) == {pooler, "finished"}
+        assert set(other.psql(primary, "TABLE steps", "graphile").split()) == {pooler, "finished"}
     applications.settle()

@@ -12,10 +12,10 @@ from chaos.faults.network import NodeRules, PacketsDropped, Rule
 from chaos.kube import PodInfo
 from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE
+from e2e.support.deletions import deletion_errors
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pod_uids, primary, status, switch_over, wait_healthy
 from e2e.support.waiting import eventually
-from e2e.test_rollout import deletion_errors
 
 pytestmark = [pytest.mark.full, pytest.mark.switchover, MULTI_NODE]
 

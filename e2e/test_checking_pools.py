@@ -15,13 +15,13 @@ from chaos.targets.kind_entry import answers
 from e2e.clients import pools
 from e2e.clients.open_sessions import secret_variables
 from e2e.conftest import MULTI_NODE, Measured
+from e2e.support.client_errors import NO_PRIMARY_S, NOTICED_S, START_S, assert_no_client_errors
 from e2e.support.kubectl import Kubectl
 from e2e.support.node_ports import READY_POOLERS_PORT, expose
 from e2e.support.planned_work import injected, roll_out
 from e2e.support.platform import log_in, primary, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 from e2e.support.writers import Attempt, Writers, write
-from e2e.test_switchover import NO_PRIMARY_S, NOTICED_S, START_S, assert_no_client_errors
 
 pytestmark = [pytest.mark.full, pytest.mark.switchover, MULTI_NODE]
 LOGINS, ERROR_LENGTH = 4, 200

@@ -8,10 +8,9 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql
+from e2e.support.platform import PROMOTE, primary, psql
 from e2e.support.small_volume import free_mb, small_volume
 from e2e.support.waiting import eventually
-from e2e.test_promoted_by_hand import PROMOTE
 
 pytestmark = [pytest.mark.full, pytest.mark.storage, pytest.mark.only_on("kind")]
 

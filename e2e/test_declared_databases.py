@@ -19,16 +19,12 @@ import pytest
 from chaos.clients.postgres import Endpoint, Login, parameters
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
-from e2e.clients.declared import applied
+from e2e.clients.declared import DECLARED, applied
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pgpool_endpoints, pod_uids, primary, wait_new_primary
 from e2e.support.waiting import eventually
 
-DECLARED = {
-    "databases": {"shop": {"extensions": ["pg_trgm"]}, "blog": {}},
-    "roles": {"report": {"in": ["pg_read_all_data"], "databases": ["shop"]}},
-}
 APPLICATIONS = "shop", "blog"
 CREATED_S = 60
 """Timeout for a new database: a Job creates the Secrets, which agents and poolers poll every 5 s."""

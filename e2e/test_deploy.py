@@ -1,6 +1,5 @@
 """`kubectl apply` and `kube-flask deploy` change only what differs, and all that they create becomes ready."""
 
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -8,12 +7,11 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from cluster.images import builder
 from cluster.kind.apply import APPLY
-from cluster.manifests import PREFIX, folder
+from cluster.manifests import folder
 from cluster.settings import Settings
+from e2e.support.command_line import kube_flask_deploy
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import wait_healthy
 
@@ -89,20 +87,6 @@ def test_applying_again_changes_nothing_and_keeps_the_secret(
         kubectl(*APPLY[settings.preset], f"--filename={folder(settings)}")
     wait_healthy(target)
     assert versions(kubectl, folder(settings)) == before
-
-
-def kube_flask_deploy(settings: Settings, cwd: Path) -> subprocess.CompletedProcess[str]:
-    """Run `kube-flask deploy` with the settings and the images that `make up` has deployed."""
-    tags = [f"--set=images.tag.{image}={tag}" for image, tag in builder.loaded_tags(settings).items()]
-    files = [f"--settings={file}" for file in settings.files]
-    command = [
-        *(settings.root / ".venv" / "bin" / "kube-flask", "deploy", "--no-build"),
-        *(f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"),
-        *(f"--preset={settings.preset}", *files, *tags, f"--set=images.registry={PREFIX}", *settings.synth),
-    ]
-    return subprocess.run(
-        command, cwd=cwd, capture_output=True, text=True, timeout=DEADLINES.healthy, check=False
-    )
 
 
 @pytest.mark.only_on("kind")

@@ -8,7 +8,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
-from e2e.support.other_deployment import OtherDeployment
+from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
@@ -22,9 +22,7 @@ WRONG_IMAGE, WRONG_CLASS = "images.tag.postgres=missing", "storage.class_name=mi
 def other(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[OtherDeployment]:
     deployment = OtherDeployment(settings, kubectl, tmp_path, NAMESPACE)
     yield deployment
-    deployment("annotate", "namespace", NAMESPACE, "kube-flask/volumes=delete", "--overwrite")
-    deployment("delete", deployment.files, "--ignore-not-found", "--wait=false")
-    deployment("delete", "pods", "--all", "--grace-period=1", "--wait=false")
+    uninstall(kubectl, NAMESPACE)
 
 
 def advice(other: OtherDeployment, about: str) -> str:

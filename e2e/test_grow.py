@@ -1,6 +1,5 @@
 """Volumes are expanded while clients write. No pod restarts, and manifests with the new size apply cleanly."""
 
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,21 +12,12 @@ from cluster.operations.installation import SAVED_STATEFUL_SET
 from cluster.settings import Settings
 from cluster.volumes import number
 from e2e.conftest import Recorded
+from e2e.support.command_line import GROWN_S, grow
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import kube_flask_command
 from e2e.support.resizer import POSTGRES, claims, expanding, resize
 from e2e.support.waiting import eventually
 
 pytestmark = pytest.mark.storage
-
-GROWN_S = 120
-
-
-def grow(settings: Settings, size: str) -> subprocess.Popen[str]:
-    command = kube_flask_command(settings, "grow", size)
-    return subprocess.Popen(
-        command, cwd=settings.root, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    )
 
 
 def pods(kubectl: Kubectl) -> dict[str, tuple[str, int]]:

@@ -3,7 +3,7 @@
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -11,78 +11,18 @@ import pytest
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support import helm
+from e2e.support.command_line import GROWN_S, grow
+from e2e.support.helm import TIMEOUT_S, Release
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.other_deployment import GUARDS, OtherDeployment, uninstall
 from e2e.support.platform import kube_flask_command
+from e2e.support.resizer import claims, expanding, resize
 from e2e.support.waiting import eventually
-from e2e.test_grow import GROWN_S, claims, expanding, grow, resize
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 
 NOTE = "pgpool.service_annotations.note"
-TIMEOUT_S = 600
 WAIT = "--wait", f"--timeout={TIMEOUT_S}s"
-
-
-@dataclass
-class Release:
-    """The release `db`. `sets` are the settings that every version of its chart has."""
-
-    program: Path
-    deployment: OtherDeployment
-    sets: list[str]
-    rows: int = 0
-    charts: dict[tuple[str, ...], str] = field(default_factory=dict)
-
-    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        settings = self.deployment.settings
-        where = f"--kubeconfig={settings.kubeconfig}", f"--kube-context={settings.context}"
-        command = [str(self.program), *arguments, *where, f"--namespace={settings.namespace}"]
-        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=2 * TIMEOUT_S)
-
-    def __call__(self, *arguments: str) -> str:
-        done = self.run(*arguments)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
-    def chart(self, *sets: str) -> str:
-        """Return the folder of the chart with these further settings, which is written once."""
-        every = (*self.sets, *sets)
-        if every not in self.charts:
-            writer = replace(self.deployment, out=f"chart-{len(self.charts)}")
-            writer.synth(*every, options=["--format=helm"])
-            self.charts[every] = str(writer.folder / writer.out)
-        return self.charts[every]
-
-    @property
-    def revision(self) -> str:
-        return self("get", "metadata", "db").partition("REVISION:")[2].split()[0]
-
-    def assert_serves(self) -> None:
-        """Assert that an application can write, and finds all that it wrote before."""
-        self.rows += 1
-        write = f"CREATE TABLE IF NOT EXISTS t (n int PRIMARY KEY); INSERT INTO t VALUES ({self.rows})"
-        statement = f"{write} ON CONFLICT DO NOTHING; SELECT count(*) FROM t"
-        count = eventually(lambda: self.deployment.as_client(statement), bool, within=DEADLINES.service)
-        assert int(count) == self.rows
-
-    def assert_healthy(self) -> None:
-        eventually(self.deployment.status, lambda done: done.returncode == 0, within=DEADLINES.healthy)
-        self.assert_serves()
-
-    def names(self, kind: str) -> set[str]:
-        return set(self.deployment("get", kind, "--output=name").split())
-
-    def instances(self) -> set[str]:
-        pods = self.deployment.kubectl.get("pods", "--selector=app.kubernetes.io/name=postgres")
-        return {pod["metadata"]["uid"] for pod in pods}
-
-    def assert_copied(self) -> None:
-        """Assert that the application's other namespace gets the role's password."""
-        password = "get", "secret/db-shop", "--output=jsonpath={.data.password}"
-        front = f"--namespace={self.deployment.namespace}-front"
-        original = self.deployment(*password)
-        eventually(lambda: self.deployment(*password, front), original.__eq__, within=DEADLINES.healthy)
 
 
 @pytest.fixture(autouse=True)

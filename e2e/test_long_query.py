@@ -17,10 +17,10 @@ from cluster.kind.apply import APPLY
 from cluster.settings import Settings
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
+from e2e.support.parameters import RELOADED_S
 from e2e.support.platform import log_in, primary, psql, query, wait_new_primary
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
-from e2e.test_postgres_parameters import RELOADED_S
 
 TABLE = "chaos_long_query"
 SECONDS = 60

@@ -8,13 +8,11 @@ from __future__ import annotations
 import json
 import math
 import re
-import shutil
 import subprocess
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -24,9 +22,8 @@ import yaml
 
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
-from e2e.clients.declared import applied, drop_declared
+from e2e.clients.declared import DECLARED, applied, drop_declared
 from e2e.clients.page import sections
-from e2e.conftest import BUILD
 from e2e.support.documented import ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import (
@@ -37,13 +34,12 @@ from e2e.support.platform import (
     wait_healthy,
     wait_new_primary,
 )
+from e2e.support.prometheus import NEEDS_APT, prometheus_binary
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers
-from e2e.test_declared_databases import DECLARED
 from synth.alerts import rules
 from synth.settings.load import load
 
-NEEDS_APT = pytest.mark.skipif(not shutil.which("apt-get"), reason="downloads Prometheus with apt-get")
 pytestmark = [pytest.mark.full, pytest.mark.status, pytest.mark.only_on("kind"), NEEDS_APT]
 
 PAGE = sections(ROOT / "docs" / "how-to" / "monitoring.md")
@@ -65,7 +61,7 @@ MAY_BE_EMPTY = {
 }
 WINDOW_S = 30
 """The time window of rate() and of range queries."""
-SOON_S, COPY_S, DOWNLOAD_S = 60, 120, 300
+SOON_S, COPY_S = 60, 120
 HTTP_GET = """
 import sys, urllib.request
 print(urllib.request.urlopen(sys.argv[1], timeout=5).read().decode())
@@ -107,18 +103,6 @@ class Prometheus:
         """Return the names of the alerts that were active in the last minute."""
         query = quote("count by (alertname) (max_over_time(ALERTS[1m]))")
         return {one["metric"]["alertname"] for one in self.api(f"query?query={query}")["result"]}
-
-
-def prometheus_binary() -> Path:
-    """Return Debian's prometheus binary. It is only unpacked, because installing it would start a service."""
-    found = BUILD / NAME / "usr" / "bin" / NAME
-    if not found.exists():
-        found.parents[2].mkdir(parents=True, exist_ok=True)
-        subprocess.run(["apt-get", "download", NAME], cwd=found.parents[2], check=True, timeout=DOWNLOAD_S)
-        [package] = found.parents[2].glob("*.deb")
-        subprocess.run(["dpkg-deb", "--extract", package, found.parents[2]], check=True)
-        package.unlink()
-    return found
 
 
 def discovered(pods: list[Any]) -> list[dict[str, Any]]:

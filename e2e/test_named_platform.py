@@ -7,10 +7,10 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
+from e2e.support.deletions import try_delete
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
-from e2e.test_second_platform import try_delete
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 

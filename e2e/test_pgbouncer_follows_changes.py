@@ -9,10 +9,10 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from e2e.support.kubectl import Refused
-from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary, psql
+from e2e.support.platform import PID, log_in, pgbouncer_endpoints, pgpool_endpoints, primary, psql
 from e2e.support.waiting import eventually
-from e2e.test_pooled_sessions import PID, execute
 from ha.tests.busy_clients import busy_clients
+from ha.tests.local_postgres import rows as execute
 
 pytestmark = [pytest.mark.full, pytest.mark.pooler]
 NAME = "follows"

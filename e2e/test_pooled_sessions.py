@@ -22,9 +22,11 @@ from chaos.clients.postgres import Endpoint
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared
+from e2e.support.documented import APPLY_STEPS
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import (
     CONNECT_S,
+    PID,
     log_in,
     pgbouncer_endpoints,
     pgpool_endpoints,
@@ -34,12 +36,10 @@ from e2e.support.platform import (
     switch_over,
 )
 from e2e.support.waiting import eventually
-from e2e.test_documented_clients import APPLY, SYNTH
 from ha.tests.local_postgres import rows as execute
 
 NAME = "pooled"
 SERVER_SESSIONS = 20
-PID = "SELECT pg_backend_pid()"
 WHO = "SELECT current_user, pg_is_in_recovery()"
 REFUSED = "authentication failed"
 ROLE, PASSWORD, OTHER = "walter o'pooled", " :\\'\"%@/ż", "another one"
@@ -266,7 +266,7 @@ def test_a_cancel_request_sent_to_the_other_pooler_is_forwarded(target: KindTarg
 
 @pytest.fixture(scope="module")
 def databases(target: KindTarget, kubectl: Kubectl, settings: Settings) -> Iterator[Declared]:
-    with declared(target, kubectl, settings, {"databases": {"shop": {}}}, [SYNTH, APPLY]) as found:
+    with declared(target, kubectl, settings, {"databases": {"shop": {}}}, list(APPLY_STEPS)) as found:
         yield found
 
 

@@ -1,27 +1,21 @@
 """Changes to `postgres.parameters` reach a running platform through a reload, or a rollout if they need a restart."""
 
 import time
-from collections.abc import Callable, Iterator
 from functools import partial
 
 import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.kind.apply import APPLY
-from cluster.settings import Settings
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, since_now
+from e2e.support.parameters import RELOADED_S, Apply, apply, parameter_values, rolled_out  # noqa: F401  A fixture.
 from e2e.support.planned_work import ROLLOUT_S
-from e2e.support.platform import pod_uids, primary, psql, wait_healthy
-from e2e.support.release import manifests_with
+from e2e.support.platform import pod_uids, primary, psql
 from e2e.support.waiting import eventually
 
 pytestmark = pytest.mark.settings
 
-RELOADED_S = 20
-"""Timeout for a reload. Agents poll the settings and ALTER SYSTEM values every 5 s; the rest is margin."""
 STALLED_S = 20
 """Long enough to show that a rollout has stalled. It normally continues 5 s after an instance becomes ready."""
 AT_START = {
@@ -29,35 +23,12 @@ AT_START = {
     "shared_preload_libraries": "auto_explain",
     "auto_explain.log_min_duration": "1min",
 }
-Apply = Callable[[dict[str, str]], None]
-
-
-@pytest.fixture
-def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[Apply]:
-    """Yield a function that applies the manifests with given parameters. Restore the originals afterwards."""
-
-    def applied(parameters: dict[str, str]) -> None:
-        sets = [f"postgres.parameters.{name}={value}" for name, value in parameters.items()]
-        folder = manifests_with(settings, *sets) if sets else manifests.folder(settings)
-        kubectl(*APPLY[settings.preset], f"--filename={folder}")
-
-    try:
-        yield applied
-    finally:
-        applied({})
-        done = partial(kubectl, "rollout", "status", "statefulset/postgres", "--watch=false")
-        eventually(done, lambda output: "complete" in output, within=ROLLOUT_S)
-        wait_healthy(target)
-
-
-def parameter_values(target: KindTarget, kubectl: Kubectl, *names: str) -> set[tuple[str, ...]]:
-    """Return the distinct values of these parameters across instances. The set has one element if all agree."""
-    queries = [f"SELECT replace(current_setting('{name}'), ' ', '')" for name in names]
-    return {tuple(psql(kubectl, instance, *queries)) for instance in target.facts().members}
 
 
 def test_a_reloadable_parameter_applies_without_restart_and_overrides_alter_system(
-    target: KindTarget, kubectl: Kubectl, apply: Apply
+    target: KindTarget,
+    kubectl: Kubectl,
+    apply: Apply,  # noqa: F811
 ) -> None:
     probe, before = partial(parameter_values, target, kubectl, "work_mem"), pod_uids(target, "postgres")
     primary_name = primary(target).name
@@ -84,7 +55,10 @@ def test_a_reloadable_parameter_applies_without_restart_and_overrides_alter_syst
 
 @pytest.mark.full
 def test_a_parameter_that_needs_a_restart_triggers_a_rollout(
-    target: KindTarget, kubectl: Kubectl, apply: Apply, recorded: Recorded
+    target: KindTarget,
+    kubectl: Kubectl,
+    apply: Apply,  # noqa: F811
+    recorded: Recorded,
 ) -> None:
     probe = partial(parameter_values, target, kubectl, "autovacuum_max_workers", "shared_preload_libraries")
     [(workers, libraries)] = probe()
@@ -103,7 +77,9 @@ def test_a_parameter_that_needs_a_restart_triggers_a_rollout(
 
 @pytest.mark.full
 def test_a_value_that_prevents_startup_stalls_the_rollout_at_the_first_instance(
-    target: KindTarget, kubectl: Kubectl, apply: Apply
+    target: KindTarget,
+    kubectl: Kubectl,
+    apply: Apply,  # noqa: F811
 ) -> None:
     probe, before = (
         partial(parameter_values, target, kubectl, "shared_preload_libraries"),
@@ -121,9 +97,3 @@ def test_a_value_that_prevents_startup_stalls_the_rollout_at_the_first_instance(
     assert len(pod_uids(target, "postgres") & before) == len(before) - 1
     [ready] = [pod.ready for pod in target.access.kube.pods("postgres") if pod.name == first]
     assert not ready
-
-
-def rolled_out(target: KindTarget, old: set[str]) -> bool:
-    """Return whether all PostgreSQL pods have been replaced and are ready."""
-    found = target.access.kube.pods("postgres")
-    return not old & {pod.uid for pod in found} and all(pod.ready and not pod.ending for pod in found)

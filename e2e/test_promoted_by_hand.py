@@ -4,11 +4,9 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql
+from e2e.support.platform import PROMOTE, primary, psql
 from e2e.support.waiting import eventually
 
-# Not pg_promote(): the agent may stop the server before that session has received its result.
-PROMOTE = ("pg_ctl", "promote", "--no-wait", "--pgdata=/var/lib/postgresql/pgdata")
 STATE = ("SELECT extract(epoch FROM pg_postmaster_start_time())", "SELECT pg_is_in_recovery()")
 
 

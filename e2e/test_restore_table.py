@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import json
-import subprocess
 
 import pytest
 
 from chaos.restore_experiment import CLOCK
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
-from e2e.conftest import ROOT
+from e2e.support.command_line import output_of
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import kube_flask_command, primary, psql
 from e2e.support.waiting import eventually
 
-COMMAND_S = 240
 NAME = "table_restore"
 """The name of the database and of its owner."""
 
@@ -48,9 +46,3 @@ def test_a_dropped_table_comes_back(target: KindTarget, kubectl: Kubectl, settin
         )
     finally:
         psql(kubectl, primary(target).name, f"DROP DATABASE {NAME} WITH (FORCE)", f"DROP ROLE {NAME}")
-
-
-def output_of(command: list[str]) -> str:
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=COMMAND_S, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout

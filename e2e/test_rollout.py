@@ -1,12 +1,11 @@
 """On every Kubernetes version, a rollout switches over once, and deletes no second instance while one is down."""
 
-from collections.abc import Sequence
-
 import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
-from e2e.support.kubectl import Kubectl, Refused
+from e2e.support.deletions import deletion_errors
+from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pod_uids, primary, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 
@@ -14,8 +13,6 @@ ROLLOUT_S = 600
 """Timeout for three instances in turn: each needs a switchover or restart, and must then stream for a while."""
 SOON_S = 30
 """Timeout for an agent to react. It checks every second, or every 10 s after an API server error."""
-CONTROLLER = "--as=system:serviceaccount:kube-system:statefulset-controller"
-"""Impersonates the controller that deletes pods during a rollout."""
 
 pytestmark = [pytest.mark.full, pytest.mark.switchover, pytest.mark.only_on("kind")]
 
@@ -33,18 +30,6 @@ def test_a_rollout_switches_over_once_wherever_the_primary_is(
     eventually(lambda: pod_uids(target, "postgres") & before, lambda left: not left, within=ROLLOUT_S)
     wait_healthy(target)
     assert primary(target).timeline == old.timeline + 1
-
-
-def deletion_errors(kubectl: Kubectl, members: Sequence[str]) -> list[str]:
-    """Dry-run the controller's deletion of each pod. Return the error for each, or "" if it is allowed."""
-    errors = []
-    for instance in members:
-        try:
-            kubectl("delete", "pod", instance, "--dry-run=server", CONTROLLER)
-            errors.append("")
-        except Refused as error:
-            errors.append(error.stderr or "no reason")
-    return errors
 
 
 def test_no_instance_is_deleted_while_another_is_down(target: KindTarget, kubectl: Kubectl) -> None:

@@ -3,9 +3,6 @@
 A platform is one installation of kube-flask.
 """
 
-import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +11,8 @@ import pytest
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.clients.declared import namespace
+from e2e.support.command_line import manifests
+from e2e.support.deletions import try_delete
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.waiting import eventually
 
@@ -21,13 +20,6 @@ OTHER = "kube-flask-second"
 DRY_RUN = ("apply", "--server-side", "--force-conflicts", "--dry-run=server")
 
 pytestmark = pytest.mark.no_faults
-
-
-def manifests(settings: Settings, out: Path, *sets: str) -> Path:
-    options = [word for one in sets for word in ("--set", one)]
-    command = [sys.executable, "-m", "synth", "--preset", settings.preset, *options, "--out", str(out)]
-    subprocess.run(command, cwd=settings.root, env=os.environ, check=True, capture_output=True)
-    return out
 
 
 @pytest.fixture
@@ -68,15 +60,6 @@ kind: PersistentVolumeClaim
 metadata: {name: data}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
 """
-
-
-def try_delete(kubectl: Kubectl, *what: str) -> str:
-    """Delete objects and return the API server's error, or "" on success."""
-    try:
-        kubectl("delete", *what, "--wait=false")
-    except Refused as refused:
-        return refused.stderr or "no reason"
-    return ""
 
 
 def test_deleting_the_manifests_keeps_the_data_unless_the_namespace_is_annotated(

@@ -12,7 +12,7 @@ from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.conftest import Measured
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
-from e2e.support.other_deployment import OtherDeployment
+from e2e.support.other_deployment import OtherDeployment, uninstall, wait_deleted
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
 
@@ -34,11 +34,8 @@ done
 def single(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[OtherDeployment]:
     deployment = OtherDeployment(settings, kubectl, tmp_path, NAMESPACE)
     yield deployment
-    kubectl("annotate", "namespace", NAMESPACE, "kube-flask/volumes=delete")
-    deployment("delete", deployment.files, "--ignore-not-found", "--wait=false")
-    deployment("delete", "pods", "--all", "--grace-period=1", "--wait=false")
-    exists = "get", "namespace", NAMESPACE, "--ignore-not-found"
-    eventually(lambda: kubectl(*exists), lambda found: not found, within=DEADLINES.healthy)
+    uninstall(kubectl, NAMESPACE)
+    wait_deleted(kubectl, NAMESPACE)
 
 
 def wait_healthy(single: OtherDeployment) -> str:
@@ -117,10 +114,10 @@ def test_one_instance_serves_restarts_and_grows_to_three(single: OtherDeployment
     grown = acknowledged(single)
     measured("growth_gap_s", longest_gap(grown, killed))
 
-    [primary] = [one for one in json.loads(ha("status", "--json"))["nodes"] if one["role"] == "primary"]
-    names = single.sql(primary["name"], "SELECT to_json(current_setting('synchronous_standby_names'))")
+    primary = single.healthy_primary()
+    names = single.sql(primary, "SELECT to_json(current_setting('synchronous_standby_names'))")
     assert names == 'ANY 1 ("postgres-0", "postgres-1", "postgres-2")'
-    single("delete", "pod", primary["name"], "--grace-period=0", "--force")
+    single("delete", "pod", primary, "--grace-period=0", "--force")
     assert acknowledged(single).keys() <= stored()
 
     wait_healthy(single)

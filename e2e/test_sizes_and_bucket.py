@@ -14,7 +14,7 @@ from chaos.targets.health import STATUS
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
-from e2e.support.other_deployment import OtherDeployment
+from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
 from ha.backup.repository_config import store_keys
@@ -107,9 +107,7 @@ def other(
         eventually(other.status, lambda done: done.returncode == 0, within=DEADLINES.healthy)
         yield other
     finally:
-        other("annotate", "namespace", NAMESPACE, "kube-flask/volumes=delete", "--overwrite")
-        other("delete", other.files, "--ignore-not-found", "--wait=false")
-        other("delete", "pods", "--all", "--grace-period=1", "--wait=false")
+        uninstall(kubectl, NAMESPACE)
         eventually(
             lambda: other("get", "pods", "--output=name"), lambda pods: not pods, within=DEADLINES.healthy
         )

@@ -18,6 +18,7 @@ from chaos.clients.postgres import Endpoint
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
+from e2e.support.command_line import kube_flask_deploy
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.platform import (
     kube_flask_command,
@@ -30,9 +31,8 @@ from e2e.support.platform import (
     status,
     switch_over,
 )
+from e2e.support.prometheus import NEEDS_APT, prometheus_binary
 from e2e.support.waiting import eventually
-from e2e.test_deploy import kube_flask_deploy
-from e2e.test_monitoring import NEEDS_APT, prometheus_binary
 from synth.alerts import rules
 from synth.settings.load import load
 

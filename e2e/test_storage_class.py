@@ -126,7 +126,7 @@ class Shop:
         return self.deployment("exec", pod, "--container=postgres", "--", *words)
 
     def sql(self, pod: str, statement: str) -> str:
-        return self.run(pod, "psql", "-At", "--dbname=shop", f"--command={statement}")
+        return self.deployment.psql(pod, statement)
 
     def primary(self) -> Any:
         """Wait until the cluster is healthy, and return the primary's status."""

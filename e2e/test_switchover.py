@@ -23,7 +23,9 @@ from chaos.targets.kind import KindTarget
 from chaos.targets.loads.pgbench_load import environment
 from e2e.clients import open_sessions
 from e2e.conftest import MULTI_NODE, Measured
+from e2e.support.client_errors import NO_PRIMARY_S, NOTICED_S, START_S, assert_no_client_errors
 from e2e.support.kubectl import Kubectl
+from e2e.support.parameters import Apply, apply, parameter_values, rolled_out  # noqa: F401  A fixture.
 from e2e.support.planned_work import ROLLOUT_S, injected
 from e2e.support.platform import (
     CONNECT_S,
@@ -38,7 +40,6 @@ from e2e.support.platform import (
 )
 from e2e.support.waiting import eventually
 from e2e.support.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
-from e2e.test_postgres_parameters import Apply, apply, parameter_values, rolled_out  # noqa: F401  A fixture.
 
 pytestmark = pytest.mark.switchover
 
@@ -49,18 +50,13 @@ WAIT_S = 3.0
 FINISHES_S, TOO_LONG_S = 5, 60
 LOW_LOAD_LINE = "before the switchover"
 """Part of a log line. Before a switchover, the primary waits for low load, logs this line, and pauses PgBouncer."""
-NOTICED_S = 1.0
-"""Time for the poolers to detect a failed primary and start queueing transactions."""
 LEFT_BEHIND_S = 5.0
 """The maximum delay between the new primary's first response and the last waiting client's response or error."""
-NO_PRIMARY_S = 3.0
 CROWD, LINGER_S = 30, 0.15
 SLOW_LOGINS = """
 CREATE FUNCTION slow_login() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.1); END';
 CREATE EVENT TRIGGER slow_login ON login EXECUTE FUNCTION slow_login()
 """
-START_S = 120
-"""Startup timeout for ten client programs on a busy machine."""
 
 
 @pytest.fixture
@@ -81,16 +77,6 @@ def busy(target: KindTarget, writers: Writers) -> Writers:
         within=DEADLINES.first_writes,
     )
     return writers
-
-
-def assert_no_client_errors(writers: Writers, measured: Measured) -> None:
-    """Assert that every session is still writing, that none had an error, and that no acknowledged row is lost."""
-    writers.wait_for_each()
-    measured("transactions", len(writers.attempts()))
-    measured("errors", len(writers.failed()))
-    measured("longest_wait_s", writers.longest_wait_s())
-    assert writers.failed() == []
-    assert writers.lost() == set()
 
 
 def not_in_flight(writers: Writers, lost: float, noticed: float) -> list[Attempt]:

@@ -57,7 +57,7 @@ class Installation:
         return done.stdout
 
     def sql(self, statement: str) -> str:
-        return self.deployment(*IN_FIRST_POD, "psql", "-qAt", "--dbname=shop", "-c", statement).strip()
+        return self.deployment.psql("postgres-0", statement)
 
     def rows(self) -> str:
         return self.sql("SELECT array_agg(n ORDER BY n) FROM numbers")

@@ -25,11 +25,11 @@ from cluster.settings import Settings
 from cluster.volumes import claim_of, number
 from e2e.conftest import LOGS, Measured
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
-from e2e.support.other_deployment import OtherDeployment, uninstall
+from e2e.support.other_deployment import OtherDeployment, uninstall, wait_deleted
+from e2e.support.prometheus import NEEDS_APT, prometheus_binary
 from e2e.support.resizer import patch
 from e2e.support.tmpfs_class import TmpfsClass, tmpfs_class
 from e2e.support.waiting import eventually
-from e2e.test_monitoring import NEEDS_APT, prometheus_binary
 from ha.backup.report import backup_status
 from ha.postgres.growth.grower import POLL_S
 from synth.alerts import rules
@@ -150,8 +150,7 @@ def db(settings: Settings, kubectl: Kubectl, driver: TmpfsClass, tmp_path: Path)
         (LOGS / f"{tmp_path.name}.log").write_text(logs)
     finally:
         uninstall(kubectl, NAMESPACE)
-        exists = "get", "namespace", NAMESPACE, "--ignore-not-found"
-        eventually(lambda: kubectl(*exists), lambda found: not found, within=DEADLINES.healthy)
+        wait_deleted(kubectl, NAMESPACE)
 
 
 def assert_alert_fires_for(db: Growing, claims: Sequence[str]) -> None:

@@ -12,10 +12,10 @@ import pytest
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.clients.declared import namespace
+from e2e.support.deletions import deletion_errors
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
-from e2e.test_rollout import deletion_errors
 
 pytestmark = [pytest.mark.full, pytest.mark.settings]
 

@@ -145,8 +145,7 @@ class Migration:
     def new_sql(self, query: str) -> str:
         """Run a query in the application's new database, as the superuser."""
         new = OtherDeployment(self.settings, self.old.kubectl, self.work, self.old.namespace)
-        psql = "psql", f"--dbname={self.database}", "-qAtc", query
-        return new("exec", new.healthy_primary(), "--container=postgres", "--", *psql).strip()
+        return new.psql(new.healthy_primary(), query, self.database)
 
     def assert_nothing_lost(self, side: str) -> None:
         """Assert that the `old` or the `new` database has every acknowledged row."""

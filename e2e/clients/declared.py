@@ -18,7 +18,6 @@ from typing import Any
 import psycopg2
 
 from chaos.clients.postgres import Endpoint, Login, parameters
-from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from cluster import manifests
 from cluster.images import builder
@@ -28,17 +27,22 @@ from e2e.conftest import BUILD
 from e2e.support.documented import CommandRunner
 from e2e.support.kubectl import Kubectl
 from e2e.support.node_ports import DECLARED_READ_PORT, expose_read_service
+from e2e.support.other_deployment import wait_deleted
 from e2e.support.platform import CONNECT_S, pgpool_endpoints, primary, psql, wait_healthy
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 
-__all__ = ["Declared", "applied", "declared", "drop_declared", "names", "namespace"]
+__all__ = ["DECLARED", "Declared", "applied", "declared", "drop_declared", "names", "namespace"]
 
 CREATED_S = 90
 """Timeout for a new database: a Job creates the Secrets, which agents and poolers poll every few seconds."""
 UNDECLARE_DELAY_S = 10
 """Time for every agent to see that the databases are no longer declared. Until then, an agent would recreate them."""
 READ_SERVICE = "chaos-declared-ro"
+DECLARED = {
+    "databases": {"shop": {"extensions": ["pg_trgm"]}, "blog": {}},
+    "roles": {"report": {"in": ["pg_read_all_data"], "databases": ["shop"]}},
+}
 
 
 @dataclass(frozen=True)
@@ -211,5 +215,4 @@ def namespace(kubectl: Kubectl, name: str) -> Iterator[None]:
         yield
     finally:
         kubectl("delete", "namespace", name, "--wait=false")
-        get_namespace = "get", "namespace", name, "--ignore-not-found", "--output=name"
-        eventually(lambda: kubectl(*get_namespace), lambda left: not left, within=DEADLINES.healthy)
+        wait_deleted(kubectl, name)

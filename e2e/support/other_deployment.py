@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from chaos.deadlines import DEADLINES
+from chaos.targets.health import STATUS
 from cluster.images import builder
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
@@ -87,10 +88,14 @@ class OtherDeployment:
         done = self._run("sh", "-c", command, cwd=self.folder)
         assert done.returncode == 0, done.stderr
 
+    def psql(self, pod: str, statement: str, database: str = "shop") -> str:
+        """Run a statement as the superuser in an instance's pod, and return its rows as text. Raises Refused."""
+        psql = "psql", "-qAt", f"--dbname={database}", f"--command={statement}"
+        return self("exec", pod, "--container=postgres", "--", *psql).strip()
+
     def sql(self, pod: str, query: str) -> Any:
         """Return the result of a query that selects one JSON value."""
-        psql = "psql", "--no-align", "--tuples-only", "--dbname=postgres", f"--command={query}"
-        return json.loads(self("exec", pod, "--container=postgres", "--", *psql))
+        return json.loads(self.psql(pod, query, "postgres"))
 
     def as_client(self, statement: str) -> str:
         """Run a statement in the declared database `shop` as an application does, through the poolers."""
@@ -108,7 +113,7 @@ class OtherDeployment:
 
     def report(self) -> Any:
         """Return the output of `ha status --json`, whether or not the cluster is healthy."""
-        return json.loads(self(*IN_FIRST_POD, "sh", "-c", "ha status --json || true"))
+        return json.loads(self(*IN_FIRST_POD, "sh", "-c", STATUS))
 
     def healthy_primary(self) -> str:
         """Wait until `ha status` reports a healthy cluster, and return its primary."""
@@ -137,3 +142,12 @@ def uninstall(kubectl: Kubectl, namespace: str, *names: str) -> None:
         kubectl("delete", f"--namespace={namespace}", "pods", "--all", "--grace-period=1", "--wait=false")
         ours = f"--selector=app.kubernetes.io/instance in ({','.join((namespace, *names))})"
         kubectl("delete", GUARDS, ours, "--wait=false")
+
+
+def wait_deleted(kubectl: Kubectl, namespace: str) -> None:
+    """Wait until a namespace no longer exists, so that the next test can create it."""
+    eventually(
+        lambda: kubectl("get", "namespace", namespace, "--ignore-not-found"),
+        "".__eq__,
+        within=DEADLINES.healthy,
+    )

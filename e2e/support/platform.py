@@ -25,6 +25,8 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
 __all__ = [
+    "PID",
+    "PROMOTE",
     "assert_no_primary",
     "crashes",
     "kube_flask_command",
@@ -45,6 +47,9 @@ __all__ = [
 CONNECT_S = 5
 CRASH = "was terminated by segmentation fault"
 """Part of the WARNING that pgpool's main process logs when a child crashes (reaper in pgpool_main.c)."""
+# Not pg_promote(): the agent may stop the server before that session has received its result.
+PROMOTE = ("pg_ctl", "promote", "--no-wait", "--pgdata=/var/lib/postgresql/pgdata")
+PID = "SELECT pg_backend_pid()"
 
 
 def wait_healthy(target: KindTarget) -> None:
