@@ -26,7 +26,7 @@ from ha.postgres.tablespaces import bytes_in
 HA = Path(__file__).parents[2]
 COPY, NO_COPY = OnInstance("postgres-2"), NoKnownCopy("no copy is known")
 NOT_DATA = {
-    "backup/s3_server.py": {"self._parts", "self._parts / upload", "upload"},
+    "backup/s3/s3_server.py": {"self._parts", "self._parts / upload", "upload"},
     "postgres/config/trial_start.py": {"folder"},
     "postgres/data_directory.py": {"slot"},
     "site/retire.py": {"slot"},
