@@ -151,7 +151,7 @@ def test_roles_and_summary(members: dict[str, Any], pools: Sequence[Any], roles:
 def test_the_page_parses_the_agents_real_output() -> None:
     replicas = (Replica("postgres-1", "streaming", "quorum", 2048),)
     reported = [
-        NodeStatus("postgres-0", "primary", leads=Epoch(3), confirming=1, replicas=replicas),
+        NodeStatus("postgres-0", "primary", primary_in_epoch=Epoch(3), confirming=1, replicas=replicas),
         NodeStatus("postgres-1", "standby", following=Epoch(3), streaming=True, receiving_from="postgres-0"),
         NodeStatus("postgres-2", "empty"),
     ]

@@ -9,7 +9,13 @@ import pytest
 from e2e.support.release import COMMIT, FIFTH, FIRST, FOURTH, SECOND, THIRD
 
 ROOT = Path(__file__).parents[2]
-RUN_IN_PODS = {"ha.commands.partial_restore", "ha.commands.rotation", "ha.issuer", "ha.pgpool.move_forwarder"}
+RUN_IN_PODS = {
+    "ha.commands.partial_restore",
+    "ha.commands.rotation",
+    "ha.issuer",
+    "ha.net.trust_anchors",
+    "ha.pgpool.move_forwarder",
+}
 """The modules that are started from outside the image, with `python -m`. None of them can ever be renamed."""
 
 
