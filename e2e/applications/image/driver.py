@@ -11,7 +11,7 @@ import sys
 import time
 import uuid
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -19,6 +19,7 @@ from urllib.parse import quote
 from urllib.request import ProxyHandler, Request, build_opener
 
 INTERVAL_S, REQUEST_S, START_S = 1 / 3, 15, 300
+WRITES_AT_ONCE = int(os.environ.get("WRITES_AT_ONCE") or REQUEST_S / INTERVAL_S + 1)
 LOG, PORT = Path("application.log"), 5432
 HOST, NAME, USER, PASSWORD = (os.environ[f"DB_{key}"] for key in ("HOST", "NAME", "USER", "PASSWORD"))
 Write = Callable[[str], object]
@@ -151,11 +152,14 @@ def attempt(write: Write) -> None:
 
 
 def main(name: str) -> None:
-    """Write at a fixed rate, also while earlier requests wait."""
+    """Write at a fixed rate, also while earlier requests wait, unless WRITES_AT_ONCE of them do."""
     process, write = {"gitea": gitea, "synapse": synapse, "graphile": graphile}[name]()
-    with ThreadPoolExecutor(int(REQUEST_S / INTERVAL_S) + 1) as pool:
+    waiting: list[Future[None]] = []
+    with ThreadPoolExecutor(WRITES_AT_ONCE) as pool:
         while process.poll() is None:
-            pool.submit(attempt, write)
+            waiting = [one for one in waiting if not one.done()]
+            if len(waiting) < WRITES_AT_ONCE:
+                waiting.append(pool.submit(attempt, write))
             time.sleep(INTERVAL_S)
     sys.exit(f"the application exited with {process.returncode}: {LOG.read_text()[-2000:]}")
 

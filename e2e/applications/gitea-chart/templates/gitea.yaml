@@ -24,4 +24,6 @@ spec:
             - {name: DB_NAME, value: {{ quote $login.database }}}
             - {name: DB_USER, value: {{ quote $login.username }}}
             - {name: DB_PASSWORD, value: {{ quote $login.password }}}
+            # Gitea keeps two idle connections. More writes at once each log in again, and a busy machine never catches up.
+            - {name: WRITES_AT_ONCE, value: "2"}
           resources: {requests: {cpu: 200m}}
