@@ -1,4 +1,4 @@
-"""Replaces postgresql-ha under a running Gitea with the three commits of `kube-flask import`, synced by Argo CD."""
+"""Replaces postgresql-ha under a running Gitea with the three commits of `kube-flask import`, by Argo CD and Flux."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -10,12 +10,15 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
-from e2e.applications.parent_chart import NAMESPACE, ParentChart
+from e2e.applications.helm_release import HelmRelease
+from e2e.applications.old_chart import NAMESPACE, OldChart
+from e2e.applications.parent_chart import ParentChart
 from e2e.conftest import Measured
 from e2e.support import helm
 from e2e.support.argo_cd import argo_cd
+from e2e.support.flux import flux
 from e2e.support.kubectl import Kubectl
-from e2e.support.other_deployment import OtherDeployment, uninstall
+from e2e.support.other_deployment import OtherDeployment, uninstall, wait_deleted
 from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
@@ -24,7 +27,9 @@ ADD, SWITCH, REMOVE = "1. Add kube-flask", "2. Switch", "3. Remove the old chart
 CLEAN_UP = "4. Delete the old database"
 OLD = "--selector=app.kubernetes.io/name=postgresql-ha"
 ENDING = "--output=jsonpath={.items[*].metadata.deletionTimestamp}"
-GITEA = "--selector=app=gitea", "--output=jsonpath={.items[*].status.containerStatuses[*].containerID}"
+CONTAINERS = "--output=jsonpath={.items[*].status.containerStatuses[*].containerID}"
+GITEA = "--selector=app=gitea", CONTAINERS
+OLD_INSTANCES = f"{OLD},app.kubernetes.io/component=postgresql", CONTAINERS
 PASSWORD = "secret/git-postgresql-ha-postgresql", "--output=jsonpath={.data.password}"
 ADDRESS = "service/git-postgresql-ha-pgpool", "--output=jsonpath={.spec.clusterIP}"
 
@@ -34,9 +39,10 @@ def repository(settings: Settings, kubectl: Kubectl, folder: Path) -> Iterator[P
     logs = settings.root / "build" / "argo-cd"
     try:
         with argo_cd(settings, kubectl, folder, logs, helm.program(settings)) as application:
-            yield ParentChart(application, OtherDeployment(settings, kubectl, folder, NAMESPACE))
+            yield ParentChart(OtherDeployment(settings, kubectl, folder, NAMESPACE), application)
     finally:
         uninstall(kubectl, NAMESPACE)
+        wait_deleted(kubectl, NAMESPACE)
 
 
 @pytest.fixture
@@ -46,7 +52,7 @@ def chart(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Pare
         yield made
 
 
-def add(chart: ParentChart) -> None:
+def add(chart: OldChart) -> None:
     chart.import_release()
     chart.follow(ADD)
     assert chart.move()["pause_s"]
@@ -54,7 +60,7 @@ def add(chart: ParentChart) -> None:
     chart.gitea.assert_nothing_lost(chart.old_sql)
 
 
-def switch(chart: ParentChart) -> None:
+def switch(chart: OldChart) -> None:
     chart.follow(SWITCH)
     status = eventually(chart.move, lambda now: now["finished"], within=DEADLINES.served)
     assert status["phase"] == "switched"
@@ -64,7 +70,7 @@ def switch(chart: ParentChart) -> None:
     assert chart.old_sql("SELECT count(*) FROM issue") == issues
 
 
-def remove(chart: ParentChart) -> None:
+def remove(chart: OldChart) -> None:
     password = chart.other("get", *PASSWORD)
     chart.follow(REMOVE)
     assert chart.old_sql("SELECT 1") == "1"
@@ -76,7 +82,7 @@ def remove(chart: ParentChart) -> None:
     chart.gitea.assert_nothing_lost(chart.new_sql)
 
 
-def timed(chart: ParentChart, step: Callable[[ParentChart], None], measured: Measured) -> None:
+def timed(chart: OldChart, step: Callable[[OldChart], None], measured: Measured) -> None:
     began = time.time()
     step(chart)
     outcome = chart.gitea.since(began)
@@ -93,3 +99,32 @@ def test_three_commits_replace_the_chart_under_gitea(chart: ParentChart, measure
         timed(chart, step, measured)
     assert application() == before
     assert chart.application.git("rev-list", "--count", "HEAD") == "4"
+
+
+@pytest.fixture
+def release(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[HelmRelease]:
+    try:
+        with flux(settings, kubectl, tmp_path) as running:
+            made = HelmRelease(OtherDeployment(settings, kubectl, tmp_path, NAMESPACE), running)
+            made.install()
+            yield made
+    finally:
+        uninstall(kubectl, NAMESPACE)
+        wait_deleted(kubectl, NAMESPACE)
+
+
+def test_flux_follows_the_three_commits(release: HelmRelease, measured: Measured) -> None:
+    def unchanged() -> object:
+        return release.other("get", "pods", *GITEA), release.other("get", *ADDRESS)
+
+    def old_instances() -> str:
+        return release.other("get", "pods", *OLD_INSTANCES)
+
+    before, instances, first = unchanged(), old_instances(), release.flux.git("rev-parse", "HEAD")
+    assert instances
+    for step in (add, switch):
+        timed(release, step, measured)
+    assert old_instances() == instances
+    timed(release, remove, measured)
+    assert unchanged() == before
+    assert release.flux.git("rev-list", "--count", f"{first}..HEAD") == "3"

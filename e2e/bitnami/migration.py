@@ -18,7 +18,7 @@ import pytest
 import yaml
 
 from cluster.settings import Settings
-from e2e.applications.parent_chart import merged
+from e2e.applications.old_chart import merged
 from e2e.bitnami.application import Application, Attempt
 from e2e.bitnami.old_release import RELEASE, OldRelease
 from e2e.bitnami.watcher import OLD_PGPOOL, Watcher, watching

@@ -21,7 +21,7 @@ from e2e.support.conda_programs import conda_programs
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
-__all__ = ["Application", "State", "argo_cd", "programs"]
+__all__ = ["GIT", "Application", "State", "argo_cd", "programs", "running"]
 
 VERSION, NAMESPACE = "3.4.3", "argo-cd-test"
 KINDS = ("Application", "AppProject")
@@ -138,12 +138,12 @@ def argo_cd(
         kubectl("wait", "--for=condition=Established", *names)
         _create(kubectl, _configuration())
         api = work / "api.sock"
-        stack.enter_context(_running([*kubectl.program, "proxy", f"--unix-socket={api}"], logs, "proxy", {}))
+        stack.enter_context(running([*kubectl.program, "proxy", f"--unix-socket={api}"], logs, "proxy", {}))
         eventually(api.exists, bool, within=DEADLINES.api_call)
         command = [*SANDBOX, sys.executable, "-I", argo_cd_sandbox.__file__, str(folder), str(api), NAMESPACE]
         controller = logs / "argocd-application-controller.log"
         controller.unlink(missing_ok=True)
-        stack.enter_context(_running(command, logs, "sandbox", _environment(work, tools)))
+        stack.enter_context(running(command, logs, "sandbox", _environment(work, tools)))
         eventually(
             lambda: controller.exists() or (logs / "sandbox.log").read_text(),
             lambda seen: seen is True,
@@ -153,7 +153,7 @@ def argo_cd(
 
 
 @contextmanager
-def _running(command: Sequence[str], logs: Path, name: str, environment: Mapping[str, str]) -> Iterator[None]:
+def running(command: Sequence[str], logs: Path, name: str, environment: Mapping[str, str]) -> Iterator[None]:
     """Run a program during the block. The kernel also ends it if the tests are killed."""
     guarded = "setpriv", "--pdeathsig=KILL", *command
     with (
