@@ -16,6 +16,8 @@ from chaos.deadlines import DEADLINES
 from cluster.operations.containers import has_succeeded
 from cluster.settings import Settings
 from e2e.support import helm
+from e2e.support.class_change import grow
+from e2e.support.helm import Release
 from e2e.support.injector import SHIPPER, injecting
 from e2e.support.kubectl import Kubectl
 from e2e.support.on_call import OnCall, unpacked
@@ -23,8 +25,6 @@ from e2e.support.other_deployment import IN_FIRST_POD, OtherDeployment, uninstal
 from e2e.support.pod_policy import create
 from e2e.support.upgraded_deployment import UpgradedDeployment
 from e2e.support.waiting import eventually
-from e2e.test_helm import Release
-from e2e.test_storage_class import grow
 from ha.net import x509
 from ha.tests.certificates import ANOTHER, DAY, NOW, intermediate
 

@@ -4,15 +4,11 @@ The tests share that installation, and run in this order. Both StorageClasses re
 """
 
 import json
-import os
 import re
 import signal
 import subprocess
-import sys
-import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
@@ -21,6 +17,7 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from cluster.storage_class.decisions import MAX_BACKLOG
+from e2e.support.class_change import grow, read_until, running
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.sites import Site
 from e2e.support.waiting import eventually
@@ -33,7 +30,6 @@ SETS = ("databases.shop=", "backup.kind=volume", "postgres.readers=1")
 VOTING = [f"{NAME}-postgres-{ordinal}" for ordinal in range(3)]
 INSTANCES = [*VOTING, f"{NAME}-postgres-reader-0"]
 BACKUP_CLAIM = f"store-{NAME}-backup-0"
-MOVE_S = 600
 WRITER = """
 until psql -qc 'CREATE TABLE IF NOT EXISTS orders (n int)'; do sleep 1; done
 for n in $(seq 100000); do
@@ -50,49 +46,6 @@ SHORT_TRIAL = (
 @pytest.fixture(autouse=True)
 def _leaves_it_healthy():
     """Replace the fixture of the same name in conftest.py: these tests leave the default installation alone."""
-
-
-@contextmanager
-def running(deployment: OtherDeployment, *words: str, program=("-m", "cluster")) -> Iterator[Any]:
-    """Start `kube-flask grow`. It is killed when the block ends."""
-    settings = deployment.settings
-    where = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"
-    which = f"--namespace={deployment.namespace}", f"--name={deployment.name}"
-    print(f"$ kube-flask grow {' '.join(words)}")
-    with subprocess.Popen(
-        [sys.executable, *program, "grow", *words, *where, *which],
-        cwd=settings.root,
-        env=os.environ | {"PYTHONUNBUFFERED": "1"},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-    ) as command:
-        limit = threading.Timer(MOVE_S, command.kill)
-        limit.start()
-        try:
-            yield command
-        finally:
-            limit.cancel()
-            command.kill()
-
-
-def read_until(command: Any, pattern: str | None = None) -> str:
-    """Return the output up to the first line that matches, or all of it."""
-    output = ""
-    for line in command.stdout:
-        print(line, end="")
-        output += line
-        if pattern and re.search(pattern, line):
-            return output
-    assert not pattern, f"the command has ended without {pattern!r}"
-    return output
-
-
-def grow(deployment: OtherDeployment, *words: str, exits: int = 0, **options: Any) -> str:
-    with running(deployment, *words, **options) as command:
-        output = read_until(command)
-        assert command.wait() == exits
-    return output
 
 
 def items(deployment: OtherDeployment, kind: str) -> dict[str, Any]:
