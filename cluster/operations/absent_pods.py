@@ -41,7 +41,7 @@ def absent(stateful_set: Object, objects: Sequence[Object]) -> list[str]:
 def explain(stateful_set: str, pods: Sequence[str], answer: str, command: str) -> Problem:
     """Return the problem, given the API server's refusal of a dry run, which is empty if it admits the pod."""
     what = f"{', '.join(pods)}: no such pod"
-    # After repeated failures the controller pauses for up to 17 minutes. Any change of the StatefulSet ends the pause.
+    # After repeated failures the controller pauses for up to 1,000 s. Any change of the StatefulSet ends the pause.
     retry = f"{command} annotate --overwrite statefulset/{stateful_set} kube-flask/retry=$(date +%s)"
     if answer and not any(re.search(words, answer) for words in UNCHECKED):
         remedy = f"{refusals.remedy(answer)}; then make Kubernetes try again at once"
