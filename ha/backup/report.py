@@ -42,6 +42,9 @@ def line(nodes: Iterable[Mapping[str, Any]], now: float) -> str | None:
     status = backup_status(nodes)
     if status is None:
         return None
+    # A new primary has no window until it has read the repository. The status of an older agent lacks this key.
+    if status["last"] is None and not status["running"] and status.get("window", {}) is None:
+        return "backups: unknown, because the primary has not read the repository yet"
     if status["last"] is None:
         return f"backups: {'the first one is being made' if status['running'] else 'none yet'}"
     full = f", full {age(now - status['last_full'])} ago" if status["last_full"] else ""

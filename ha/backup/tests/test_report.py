@@ -45,6 +45,11 @@ def test_an_age_is_shown_in_a_suitable_unit(seconds: float, said: str) -> None:
         ),
         ({"last": None, "running": "full"}, "backups: the first one is being made"),
         ({"last": None}, "backups: none yet"),
+        ({"last": None, "window": {"from": None, "short": False}}, "backups: none yet"),
+        (
+            {"last": None, "window": None},
+            "backups: unknown, because the primary has not read the repository yet",
+        ),
     ],
 )
 def test_the_backup_line_of_ha_status(changes: dict[str, Any], said: str) -> None:
