@@ -41,6 +41,7 @@ ORDINARY = {
     "kube-flask status --namespace kube-flask --name ''": Expected("healthy"),
     "kube-flask sessions --namespace kube-flask --name ''": Expected("postgres-0"),
     "kube-flask restore --test --namespace kube-flask --name ''": Expected("test passed", is_slow=True),
+    "kube-flask psql … FROM pg_database'": Expected(r"\d\|postgres"),
     "kube-flask psql -- -c 'ALTER ROLE ALL RESET …": Expected("ALTER ROLE"),
     "kubectl -n kube-flask exec sts/postgres -c postgres -- ha status": Expected("healthy"),
     "kubectl -n kube-flask exec sts/postgres -c postgres -- ha status --decisions": Expected("postgres-0"),
