@@ -327,6 +327,8 @@ class ReceiverShutdown:
             # reaching the next segment.
             for pid in left:
                 self._kill(pid, signal.SIGTERM)
+                # A process that a signal has stopped would never handle that, and this standby could never vote.
+                self._kill(pid, signal.SIGCONT)
             yield
 
     def _await_reload(self, replayer: int) -> Iterator[None]:

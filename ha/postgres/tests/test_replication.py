@@ -89,7 +89,7 @@ class Kernel:
             (self.proc / str(pid) / "cmdline").unlink()
 
 
-SIGNALS = [(7, signal.SIGHUP), (7, signal.SIGHUP), (8, signal.SIGTERM)]
+SIGNALS = [(7, signal.SIGHUP), (7, signal.SIGHUP), (8, signal.SIGTERM), (8, signal.SIGCONT)]
 
 
 def test_receiver_shutdown_completes_after_the_reload_and_the_walreceivers_exit(proc: Path) -> None:
