@@ -116,6 +116,7 @@ class Deployment:
         )
 
     def _preview(self, shell: Shell) -> str:
+        may_use_docker = not self.args.no_build and not is_published(self.platform)
         with self._kubectl(shell, f"the dry run failed, and {NOTHING_APPLIED}") as kubectl:
             found = changes.preview(kubectl, self.wanted)
             # This follows the push, because a policy may verify the images.
@@ -126,7 +127,7 @@ class Deployment:
                 self.installation.selector(STATEFUL_SET),
                 self.platform.image("postgres"),
                 restarts=bool(found.restarted),
-                may_use_docker=not self.args.no_build and not is_published(self.platform),
+                pull_for=images.built_for(self.platform).name if may_use_docker else "",
             )
         lines = [older, *found.lines()] if older.startswith("warning") else [*found.lines(), older]
         for line in filter(None, lines):

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Sequence
 
-from cluster.images import contents, package_cache
+from cluster.images import architecture, contents, package_cache
 from cluster.kubectl import Kubectl
 from cluster.shell import Shell
 from cluster.versions import version_tuple
@@ -14,10 +14,11 @@ CONTAINER = "postgres"
 REMEDY = "run `kube-flask images --update`, and set the tags that it prints"
 
 
-def check(
-    shell: Shell, kubectl: Kubectl, selector: str, image: str, *, restarts: bool, may_use_docker: bool
-) -> str:
-    """Return a line for the preview about the image for the selected pods, or "". Raises KubectlError."""
+def check(shell: Shell, kubectl: Kubectl, selector: str, image: str, *, restarts: bool, pull_for: str) -> str:
+    """Return a line for the preview about the image for the selected pods, or "". Raises KubectlError.
+
+    `pull_for` is the image's architecture, or "" if Docker must not be used.
+    """
     pods = kubectl.get("pods", selector, "--field-selector=status.phase=Running")["items"]
     servers = {
         pod["metadata"]["name"]: one["image"]
@@ -28,7 +29,11 @@ def check(
     replaced = set(servers.values()) - {image}
     if not pods or not (replaced or restarts):
         return ""
-    new = contents.in_registry(shell, image) if may_use_docker else None
+    new = None
+    if pull_for:
+        # BuildKit pushes an index, which Docker refuses to pull for an architecture that it does not list.
+        with architecture.building_for(shell, pull_for):
+            new = contents.in_registry(shell, image)
     outputs = (
         kubectl.try_run("exec", pod, f"--container={CONTAINER}", "--", "sh", "-c", contents.SCRIPT)
         for pod in (servers if new else ())

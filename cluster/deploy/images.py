@@ -15,7 +15,7 @@ from synth.settings import Settings as Platform
 from synth.settings.images import GENERATED
 from synth.settings.published_images import is_published
 
-__all__ = ["ensure", "why_not_buildable"]
+__all__ = ["built_for", "ensure", "why_not_buildable"]
 
 
 def ensure(
@@ -40,8 +40,7 @@ def ensure(
         return f"{platform.images.registry} has all {len(names)}"
     if why := next(filter(None, map(why_not_buildable, lacking)), ""):
         raise StepFailed(why, "remove images.tag from the settings, or push that image")
-    wanted = platform.images.platform
-    chosen = architecture.choose(wanted, os.environ.get(docker.PLATFORM, ""), platform.images.registry)
+    chosen = built_for(platform)
     if node_architectures and chosen.name not in node_architectures:
         raise StepFailed(
             f"the images would be built for {chosen}, which no node for PostgreSQL runs",
@@ -55,6 +54,12 @@ def ensure(
             shell, replace(settings, major=postgres.version, packages=postgres.packages), lacking, chosen
         )
     return f"built and pushed {', '.join(lacking)}"
+
+
+def built_for(platform: Platform) -> architecture.Choice:
+    """Return the architecture of the images in the registry. Raises StepFailed."""
+    images = platform.images
+    return architecture.choose(images.platform, os.environ.get(docker.PLATFORM, ""), images.registry)
 
 
 def why_not_buildable(reference: str) -> str:

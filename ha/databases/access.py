@@ -142,7 +142,7 @@ def _membership(item: Item, level: str, seen: Catalog) -> Iterator[Change]:
     revokes = _revokes(item, seen, but=group)
     if group not in role.member_of:
         yield Change(item, spec, (*revokes, Statement("GRANT {} TO {}", (group, item.part))))
-    elif item in seen.applied:
+    elif item in seen.applied or seen.is_renamed("role", item.part):
         # Without a record, or with one of the other level, the membership is an administrator's.
         yield Change(item, None if revokes else spec, revokes)
 

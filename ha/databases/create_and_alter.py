@@ -20,7 +20,7 @@ from ha.databases.access import GRANTS, access_changes, confined, unrecorded, wi
 from ha.databases.access_rules import Private
 from ha.databases.access_watch import AccessWatch
 from ha.databases.declared import Declared, DeclaredSource
-from ha.databases.deleted_entries import deletions, left_behind
+from ha.databases.deleted_entries import deleted_roles, deletions, left_behind
 from ha.databases.extensions import create_extension
 from ha.databases.object_grants import ObjectGrants, Wanted
 from ha.databases.pending_statements import (
@@ -33,6 +33,7 @@ from ha.databases.pending_statements import (
     due,
     lost,
     refused,
+    renames,
 )
 from ha.databases.platform_passwords import CLIENTS_S, new_verifier
 from ha.databases.platform_tables import APPLIED
@@ -69,7 +70,9 @@ SELECT (SELECT json_object_agg(rolname, json_build_array(oid::bigint, rolpasswor
                 CASE WHEN rolcreaterole THEN 'CREATEROLE' END], NULL),
             (SELECT min(pg_get_userbyid(member)::text) FROM pg_auth_members m WHERE roleid = r.oid AND {BY_CREATOR}),
             EXISTS (SELECT FROM pg_db_role_setting WHERE (setdatabase, setrole) = (0, r.oid)
-                AND '{ADOPT}=' || rolname = ANY (setconfig)), rolreplication))
+                AND '{ADOPT}=' || rolname = ANY (setconfig)), rolreplication,
+            (SELECT substr(one, length('role=') + 1) FROM pg_db_role_setting, unnest(setconfig) one
+                WHERE (setdatabase, setrole) = (0, r.oid) AND starts_with(one, 'role='))))
         FROM pg_authid r),
        (SELECT json_object_agg(datname, json_build_array(oid::bigint, pg_get_userbyid(datdba),
             coalesce(to_jsonb(d) ->> 'datlocale', datcollate), d.xmin::text,
@@ -103,6 +106,9 @@ ABANDONED = (
 REOPENED = (
     "database {}: `ha move reopen` has returned it to its source, so this copy is outdated and its roles cannot log in."
     " Remove it from the settings, or restore `move` and run `ha move start`"
+)
+UNREADABLE = (
+    "the agents' ConfigMap cannot be read, so databases and roles stay as they are; apply the manifests again"
 )
 Session = psycopg2.extensions.connection
 
@@ -231,6 +237,10 @@ class Databases:
         moving = _moving(session, declared)
         for number in range(ROUNDS):
             self._seen = seen = read_catalog(session)
+            if declared.is_default and deleted_roles(declared, seen):
+                self._problems.now({"settings": UNREADABLE})
+                self._settled = None
+                return
             if number == 0:
                 self._watch.check(session, seen, declared.databases, moving)
             if (declared, passwords, seen, moving) == self._settled and not self._watch.stale:
@@ -242,6 +252,7 @@ class Databases:
             steps += deletions(declared, ours.databases, seen)
             access = access_changes(ours, seen, moving, self._watch.stale)
             steps += [step for step in access if _may_run(step, restoring)]
+            steps = renames(seen) or steps
             self._settled = None if steps or restoring else (declared, passwords, seen, moving)
             if not [step for step in steps if self._is_done(session, step, seen)]:
                 break

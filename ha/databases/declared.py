@@ -93,6 +93,11 @@ class Declared:
     growth: Mapping[str, Any] = field(default_factory=dict)
     """How the data volumes grow; empty without the setting `storage.max_size`."""
 
+    @property
+    def is_default(self) -> bool:
+        """Whether the databases and roles are those of TODO only because none could be read."""
+        return self.roles is TODO.roles
+
     @classmethod
     def parse(cls, files: Mapping[str, str]) -> Declared:
         """Parse the ConfigMap's data, ignoring what a newer release adds. Raises ValueError."""

@@ -20,7 +20,7 @@ from ha.databases.pending_statements import (
 )
 from ha.databases.role_attributes import withdrawals
 
-__all__ = ["deletions", "left_behind"]
+__all__ = ["deleted_roles", "deletions", "left_behind"]
 
 DECLARED, LISTED = "declared", "listed"
 """The kinds of item: a role was in the settings, until everything was taken back; a database was in the settings."""
@@ -35,7 +35,7 @@ def deletions(declared: Declared, adopted: Collection[str], seen: Catalog) -> It
         for name in names:
             if seen.before(Item(kind, name)) is not None and seen.before(Item(mark, name)) is None:
                 yield Change(Item(mark, name), {})
-    for name in _deleted_roles(declared, seen):
+    for name in deleted_roles(declared, seen):
         item, steps = Item(DECLARED, name), list(_rights(name, declared, seen))
         if seen.before(item) is not None:
             yield from steps or [Change(item, None)]
@@ -52,7 +52,7 @@ def deletions(declared: Declared, adopted: Collection[str], seen: Catalog) -> It
 def left_behind(declared: Declared, adopted: Collection[str], seen: Catalog) -> dict[str, str]:
     """Return a message for each deleted entry that has left rights which the agent does not take back."""
     messages = {}
-    for name in _deleted_roles(declared, seen):
+    for name in deleted_roles(declared, seen):
         if Item(DECLARED, name) not in seen.applied and (script := _script(_rights(name, declared, seen))):
             messages[f"deleted role {name}"] = (
                 f"role {name}: it is no longer in the settings, but has kept rights that they gave it; declare it "
@@ -70,7 +70,8 @@ def left_behind(declared: Declared, adopted: Collection[str], seen: Catalog) -> 
     }
 
 
-def _deleted_roles(declared: Declared, seen: Catalog) -> list[str]:
+def deleted_roles(declared: Declared, seen: Catalog) -> list[str]:
+    """Return the roles that were applied and are no longer in the settings."""
     return [item.name for item in seen.applied if item.kind == "role" and item.name not in declared.roles]
 
 

@@ -2,7 +2,7 @@
 
 Only what has changed in the settings since it was last applied is altered, so manual changes made with SQL stay.
 Nothing is dropped, and objects that the settings do not name are left alone. A right that a role has before the
-settings give it is not recorded as the agent's, and so is never revoked.
+settings give it is not recorded as the agent's, and so is never revoked, unless a rename has brought it along.
 
 `todo` is the example application's database. Older releases created it before databases could be declared.
 """
@@ -31,6 +31,7 @@ __all__ = [
     "lost",
     "memberships",
     "refused",
+    "renames",
     "twin",
 ]
 
@@ -45,6 +46,9 @@ IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
 CLOSE = "REVOKE CONNECT ON DATABASE {} FROM PUBLIC"
 REVOKE_CONNECT = "REVOKE CONNECT ON DATABASE {} FROM {}"
 TODO = "todo"
+RENAMED = {"role": "renamed role", "database": "renamed database"}
+"""The kinds of item for an object that was applied under another name."""
+OF_ROLE = ("role", "password", "member", "twin", "confined", "attribute", "declared", RENAMED["role"])
 fits = lru_cache(maxsize=1024)(fits_verifier)
 """`fits_verifier` with a cache. The same passwords are checked every few seconds, and a check takes milliseconds."""
 
@@ -64,7 +68,7 @@ class Item(NamedTuple):
     @property
     def is_of_role(self) -> bool:
         """Whether the item belongs to a role; else it belongs to a database."""
-        return self.kind in ("role", "password", "member", "twin", "confined", "attribute", "declared")
+        return self.kind in OF_ROLE
 
     def __str__(self) -> str:
         whole = "role" if self.is_of_role else "database"
@@ -76,6 +80,7 @@ class RoleFacts:
     """A role as it is in the catalog.
 
     `creator` is the ordinary role that has created it. `is_approved`: a superuser has allowed adopting it.
+    `acts_as` is the role that its sessions start as.
     """
 
     oid: int
@@ -86,6 +91,7 @@ class RoleFacts:
     creator: str | None = None
     is_approved: bool = False
     replicates: bool = False
+    acts_as: str | None = None
 
 
 @dataclass(frozen=True)
@@ -123,6 +129,10 @@ class Catalog:
         oid, spec = self.applied.get(item, (None, None))
         return spec if oid == self.oid(item) else None
 
+    def is_renamed(self, kind: str, name: str) -> bool:
+        """Return whether a role or database was applied under another name, so that its rights may be the agent's."""
+        return self.before(Item(RENAMED[kind], name)) is not None
+
 
 @dataclass(frozen=True)
 class Statement:
@@ -156,6 +166,17 @@ def lost(seen: Catalog) -> set[Item]:
         for item, (oid, _) in seen.applied.items()
         if item.kind in ("role", "database") and seen.oid(item) != oid
     }
+
+
+def renames(seen: Catalog) -> list[Change]:
+    """Return the records for the roles and databases that were renamed with SQL. They come before any other change."""
+    missing = {(item.kind, seen.applied[item][0]) for item in lost(seen)}
+    return [
+        Change(Item(RENAMED[kind], name), {})
+        for kind, present in (("role", seen.roles), ("database", seen.databases))
+        for name in present
+        if (kind, seen.oid(Item(kind, name))) in missing and not seen.is_renamed(kind, name)
+    ]
 
 
 def due(
@@ -201,7 +222,7 @@ def _role(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
     item, there = Item("role", name), seen.roles.get(name)
     before = seen.before(item)
     was = before or {"connections": 0, "replication": False}
-    is_restored = before is None and item in seen.applied
+    is_restored = (before is None and item in seen.applied) or seen.is_renamed("role", name)
     is_manual = there is not None and there.replicates and not (was["replication"] or is_restored)
     spec = {"connections": role.connections, "replication": role.replication and not is_manual}
     spec |= {} if role.login else {"login": False}
@@ -258,6 +279,7 @@ def memberships(name: str, role: Role, declared: Declared, seen: Catalog) -> Ite
         grant = Statement("GRANT {} TO {}", (group, name))
         # A dump that recreates a role also restores the memberships that the agent has granted.
         was_granted = item in seen.applied and seen.applied[item][1]["granted"]
+        was_granted = was_granted or seen.is_renamed("role", name) or seen.is_renamed("role", group)
         yield Change(item, {"of": oid, "granted": was_granted or not has}, () if has else (grant,))
     for item in _left("member", name, role.member_of, seen):
         before = seen.before(item)
@@ -272,7 +294,8 @@ def twin(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
     if there is None or spec == before:
         return
     if spec is None:
-        yield Change(item, None, (Statement("ALTER ROLE {} RESET role", (name,)),))
+        is_ours = before == {"of": there.acts_as}
+        yield Change(item, None, (Statement("ALTER ROLE {} RESET role", (name,)),) if is_ours else ())
     elif role.twin_of in there.member_of:
         yield Change(item, spec, (Statement("ALTER ROLE {} SET role = {}", (name,), (role.twin_of,)),))
 
@@ -306,7 +329,8 @@ def _users(name: str, users: Collection[str], seen: Catalog) -> Iterator[Change]
         return
     for user in users:
         item, oid = Item("user", name, user), seen.oid(Item("role", user))
-        is_manual = item not in seen.applied and user in seen.databases[name].grantees
+        is_renamed = seen.is_renamed("role", user) or seen.is_renamed("database", name)
+        is_manual = item not in seen.applied and user in seen.databases[name].grantees and not is_renamed
         if oid is not None and not is_manual and seen.before(item) != {"of": oid}:
             yield Change(item, {"of": oid}, (_grant_connect(name, user),))
     for item in _left("user", name, users, seen):

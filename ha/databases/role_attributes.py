@@ -105,7 +105,7 @@ def attribute_changes(declared: Declared, seen: Catalog) -> Iterator[Change]:
             if is_wanted and item not in seen.applied:
                 # The record comes first, because it is what keeps the role's creations from being adopted.
                 yield Change(item, OFF)
-            elif is_wanted and before != ON and not is_manual:
+            elif is_wanted and before != ON and (not is_manual or seen.is_renamed("role", name)):
                 yield Change(item, ON, (Statement(f"ALTER ROLE {{}} {attribute}", (name,)),))
         yield from withdrawals(name, role.attributes, declared, seen)
     creators = _with_created(_entitled(CREATEDB, declared), seen)

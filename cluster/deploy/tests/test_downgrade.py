@@ -1,10 +1,12 @@
 """`deploy` warns of an image whose PostgreSQL is older than the running one, and of no other."""
 
+import os
 from types import SimpleNamespace
 
 import pytest
 
 from cluster.deploy.downgrade import check, compare
+from cluster.docker import PLATFORM
 from cluster.images import contents
 from cluster.images.contents import parse
 
@@ -47,24 +49,27 @@ def test_without_docker_the_tags_decide(new, running, expected):
 
 
 @pytest.mark.parametrize(
-    ("running", "restarts", "may_use_docker", "expected"),
+    ("running", "restarts", "pull_for", "expected"),
     [
-        (["other"], True, True, "warning"),
-        (["mine"], True, True, "warning"),
-        (["other"], True, False, "note"),
-        (["mine"], False, True, ""),
-        ([], True, True, ""),
+        (["other"], True, "amd64", "warning"),
+        (["mine"], True, "amd64", "warning"),
+        (["other"], True, "", "note"),
+        (["mine"], False, "amd64", ""),
+        ([], True, "amd64", ""),
     ],
 )
-def test_the_image_is_pulled_only_if_pods_may_change(
-    monkeypatch, running, restarts, may_use_docker, expected
+def test_the_image_is_pulled_for_its_architecture_and_only_if_pods_may_change(
+    monkeypatch, running, restarts, pull_for, expected
 ):
-    pulled = []
-    monkeypatch.setattr(contents, "in_registry", lambda _, name: pulled.append(name) or image("17.9"))
+    pulled, on_arm = [], SimpleNamespace(try_output=lambda *_: "arm64")
+    monkeypatch.delenv(PLATFORM, raising=False)
+    monkeypatch.setattr(
+        contents, "in_registry", lambda *_: pulled.append(os.getenv(PLATFORM)) or image("17.9")
+    )
     containers = [{"name": "postgres", "image": f"r/postgres:{tag}"} for tag in running]
     pods = [{"metadata": {"name": "postgres-0"}, "spec": {"containers": [one]}} for one in containers]
     kubectl = SimpleNamespace(
         get=lambda *_: {"items": pods}, try_run=lambda *_: "downloaded 1\npostgres (PostgreSQL) 17.10"
     )
-    line = check(None, kubectl, "", "r/postgres:mine", restarts=restarts, may_use_docker=may_use_docker)
-    assert (line.partition(":")[0], bool(pulled)) == (expected, expected == "warning")
+    line = check(on_arm, kubectl, "", "r/postgres:mine", restarts=restarts, pull_for=pull_for)
+    assert (line.partition(":")[0], pulled) == (expected, ["linux/amd64"] * (expected == "warning"))

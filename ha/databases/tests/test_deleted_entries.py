@@ -4,9 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from ha.databases.declared import Role
+from ha.databases import create_and_alter
+from ha.databases.declared import Database, DeclaredSource, Role
 from ha.databases.tests import test_role_attributes
 from ha.databases.tests.test_role_attributes import DENIED, HR, declared
+from ha.net.kubernetes import KubernetesApi
 
 pytestmark = [pytest.mark.full, pytest.mark.privileges]
 postgres, world = test_role_attributes.postgres, test_role_attributes.world
@@ -141,3 +143,51 @@ def test_access_outlasts_a_manual_change_of_the_owner_and_can_still_be_removed(w
     world.follow(declared(["hr"], hr=HR, report=Role("db-report")))
     assert world.query(RIGHTS) == [(False, False, False, -1, [])]
     assert DENIED in world.lets_in("report", "report", "hr")
+
+
+def test_the_report_of_a_twin_that_an_earlier_release_left_ends_after_its_command(world):
+    world.follow(declared(report=Role("db-report", member_of=("team",), twin_of="team")))
+    world.query("DELETE FROM kube_flask.applied WHERE kind = 'declared'", "repmgr")
+    world.follow(declared())
+    assert "RESET role" in world.warnings
+    world.query(world.warnings.partition("run as postgres: ")[2])
+    world.follow()
+    assert world.warnings == ""
+
+
+def test_unreadable_settings_delete_no_entry(with_report, tmp_path):
+    world, before = with_report, with_report.query(RIGHTS)
+    for name in ("databases.json", "parameters.json", "ha.json"):
+        (tmp_path / name).write_text("{a typing error")
+    world.follow(DeclaredSource(KubernetesApi(), tmp_path / "ha.json").now)
+    assert (world.query(RIGHTS), world.run("TABLE t", user="report", dbname="team")) == (before, "")
+    assert "cannot be read" in world.warnings
+    world.follow(declared(readers=READERS, report=REPORT))
+    assert world.warnings == ""
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_the_rights_of_renamed_roles_and_databases_can_be_taken_back(world, monkeypatch, is_late):
+    def settings(database, group, role, member):
+        roles = {"hr": Role("db-hr", databases=(database,)), group: Role(login=False)}
+        roles[role] = replace(REPORT, access={"team": "read"}, member_of=("pg_monitor",))
+        roles[member] = Role("db-member", databases=(database,), member_of=(group,))
+        return replace(declared(**roles), databases={**declared().databases, database: Database("hr")})
+
+    world.say(member="member")
+    world.follow(settings("old", "old_group", "old_report", "member"))
+    for old, new in (("old_report", "report"), ("old_group", "readers")):
+        world.query(f"ALTER ROLE {old} RENAME TO {new}; ALTER ROLE {new} SET kube_flask.adopt = '{new}'")
+    world.query("ALTER DATABASE old RENAME TO hr")
+    if is_late:
+        # The agent creates the missing ones again, which replaces their records.
+        monkeypatch.setattr(create_and_alter, "RESTORED_S", 0)
+        world.follow()
+    renamed = settings("hr", "readers", "report", "member")
+    world.follow(renamed)
+    assert world.lets_in("member", "member", "hr") == "yes"
+    world.follow(replace(renamed, roles={**renamed.roles, "report": Role("db-report"), "member": Role()}))
+    assert world.query(RIGHTS) == [(False, False, False, -1, [])]
+    assert world.query("SELECT pg_has_role('member', 'readers', 'MEMBER')") == [(False,)]
+    assert DENIED in world.lets_in("report", "report", "team")
+    assert DENIED in world.lets_in("member", "member", "hr")

@@ -208,6 +208,7 @@ def test_another_locale_is_refused(locale: str, has: str, refusals: int) -> None
         ("shop", ["shop"], None, ["ALTER ROLE {} SET role = {}"]),
         ("shop", ["shop"], {"of": "shop"}, []),
         ("", ["shop"], {"of": "shop"}, ["ALTER ROLE {} RESET role"]),
+        ("", ["shop"], {"of": "another"}, []),
         ("", [], None, []),
     ],
 )
@@ -215,6 +216,7 @@ def test_a_twin_acts_as_its_role_once_it_is_a_member(
     twin_of: str, member_of: list[str], before: dict[str, str] | None, statements: list[str]
 ) -> None:
     item = Item("twin", "shop_2")
-    seen = Catalog({"shop_2": RoleFacts(13, member_of=member_of)}, {}, {item: (13, before)} if before else {})
+    facts = RoleFacts(13, member_of=member_of, acts_as="shop" if before else None)
+    seen = Catalog({"shop_2": facts}, {}, {item: (13, before)} if before else {})
     steps = due(Declared({}, {"shop_2": Role(twin_of=twin_of)}, {}), {}, seen)
     assert [one.text for step in steps if step.item == item for one in step.statements] == statements
