@@ -7,6 +7,7 @@ import hmac
 import re
 import secrets
 import socket
+import ssl
 import struct
 from base64 import b64decode, b64encode
 from typing import BinaryIO
@@ -18,6 +19,7 @@ __all__ = ["ITERATIONS", "challenge", "verifier_of"]
 ITERATIONS = 4096
 """The minimum that RFC 7677 allows and that Java's drivers accept."""
 MECHANISM = b"SCRAM-SHA-256\0"
+SSL_REQUEST = struct.pack("!ihh", 8, 1234, 5679)
 CHALLENGE = re.compile(rb"r=[^,]+,s=([^,]+),i=(\d+)")
 ASKS_FOR_SASL, GOES_ON = 10, 11
 """The codes of PostgreSQL's messages AuthenticationSASL and AuthenticationSASLContinue."""
@@ -32,12 +34,14 @@ def verifier_of(password: str, salt: bytes, iterations: int) -> str:
     return f"SCRAM-SHA-256${iterations}:{salt_text}${stored_text}:{server_text}"
 
 
-def challenge(host: str, port: int, user: str, within_s: float) -> tuple[bytes, int]:
+def challenge(
+    host: str, port: int, user: str, within_s: float, tls: ssl.SSLContext | None = None
+) -> tuple[bytes, int]:
     """Begin a login, and return the salt and the iterations that the server keeps for the role. Raises OSError."""
     first = f"n,,n=,r={secrets.token_urlsafe(18)}".encode()
     start = struct.pack("!i", 3 << 16) + f"user\0{user}\0database\0postgres\0\0".encode()
     response = MECHANISM + struct.pack("!i", len(first)) + first
-    with socket.create_connection((host, port), within_s) as server, server.makefile("rb") as answers:
+    with _connect(host, port, within_s, tls) as server, server.makefile("rb") as answers:
         server.sendall(struct.pack("!i", len(start) + 4) + start)
         _answer(answers, ASKS_FOR_SASL)
         server.sendall(b"p" + struct.pack("!i", len(response) + 4) + response)
@@ -45,6 +49,18 @@ def challenge(host: str, port: int, user: str, within_s: float) -> tuple[bytes, 
     if match is None:
         raise ConnectionError(f"{host} does not go on with the login")
     return b64decode(match[1]), int(match[2])
+
+
+def _connect(host: str, port: int, within_s: float, tls: ssl.SSLContext | None) -> socket.socket:
+    plain = socket.create_connection((host, port), within_s)
+    if tls is None:
+        return plain
+    # The TLS socket takes over the descriptor, so this closes it only after a failure.
+    with plain:
+        plain.sendall(SSL_REQUEST)
+        if plain.recv(1) != b"S":
+            raise ConnectionError(f"{host} does not offer TLS")
+        return tls.wrap_socket(plain, server_hostname=host)
 
 
 def _answer(answers: BinaryIO, wanted: int) -> bytes:

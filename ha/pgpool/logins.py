@@ -26,6 +26,7 @@ from ha.databases.pgbouncer_auth_query import LOOKUP_ROLES
 from ha.databases.platform_passwords import fits_verifier
 from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.databases.scram import ITERATIONS, challenge, verifier_of
+from ha.net import tls
 from ha.pgpool.config import check
 from ha.pgpool.pgbouncer_process import uses_lookup_role
 from ha.pgpool.servers import as_pool_agent
@@ -242,7 +243,9 @@ class Logins:
     def _fetch_verifier(self, member: Member, user: str, password: str) -> None:
         """Derive the role's verifier from this instance's salt. If that fails, the next check tries again."""
         with contextlib.suppress(OSError):
-            salt, iterations = challenge(member.host, self._settings.port, user, QUERY_S)
+            is_required = self._settings.tls.mode == "require"
+            context = tls.client_context(tls.ca_file(self._settings).read_bytes()) if is_required else None
+            salt, iterations = challenge(member.host, self._settings.port, user, QUERY_S, context)
             # The platform's own roles use fewer iterations, which some drivers refuse.
             verifier = verifier_of(password, salt, max(iterations, ITERATIONS))
             self.verifiers = {**self.verifiers, (user, password): verifier}
@@ -263,6 +266,7 @@ class Logins:
                 user=user,
                 password=password,
                 application_name="pool-agent",
+                **tls.keywords(self._settings),
             )
         except QueryFailed as silence:
             # `postgres.pg_hba` may keep this role from the poolers. The verifier has confirmed the password.

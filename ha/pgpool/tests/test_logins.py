@@ -18,6 +18,7 @@ from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.pgpool import logins as logins_module
 from ha.pgpool.logins import REFUSED_AFTER_AUTHENTICATION, Logins
 from ha.postgres.sessions.sql import QueryFailed
+from ha.tests.certificates import OURS
 
 SHOP = Role("db-shop", databases=("shop",))
 
@@ -67,7 +68,10 @@ class World:
     def _accepts(self, member: Member, user: str, password: str, database: str) -> bool | None:
         return password in self.valid if member.name == "postgres-2" else None
 
-    def _challenge(self, host: str, port: int, user: str, within_s: float) -> tuple[bytes, int]:
+    def _challenge(
+        self, host: str, port: int, user: str, within_s: float, context: object
+    ) -> tuple[bytes, int]:
+        assert (context is not None) == (self.settings.tls.mode == "require")
         assert host.startswith("postgres-2."), "another instance may still have the old password's salt"
         if not self.salt:
             raise ConnectionError("closed")
@@ -284,3 +288,20 @@ def test_the_verifier_decides_if_pg_hba_rejects_the_role(
     monkeypatch.setattr(logins_module, "ask", ask)
     checker = Logins(settings, settings.run, FakeDeclared(Server({})))
     assert checker._accepts(settings.members[0], "shop", "new", "shop") is accepts
+
+
+def test_the_salt_is_fetched_and_the_password_checked_with_verified_tls_if_that_is_required(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    strict, accepts, logins = (
+        replace(settings, tls=replace(settings.tls, mode="require")),
+        Logins._accepts,
+        [],
+    )
+    (strict.run / "ca.crt").write_text(OURS.certificate_pem)
+    world = World(strict, monkeypatch)
+    world.refresh()
+    assert ("shop", "s1") in world.logins.verifiers
+    monkeypatch.setattr(logins_module, "ask", lambda _, **login: logins.append(login["sslmode"]) or [""])
+    assert accepts(world.logins, strict.members[0], "shop", "s1", "shop")
+    assert logins == ["verify-full"] * 2
