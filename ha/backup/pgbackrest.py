@@ -71,8 +71,12 @@ BACKUP_CPU_SHARE = 0.5
 """The share of the container's cores that a backup may use. The primary serves its clients meanwhile."""
 AWAY = "[invalid]"
 """The stanza name that `pgbackrest info` reports when it cannot reach the repository."""
-SESSION = {"PGOPTIONS": options()}
-"""Session options that disable the timeouts set by users, for programs that await a checkpoint or read every table."""
+SESSION = {"PGOPTIONS": options(), "TZ": "UTC"}
+"""The environment of pgBackRest. The options disable the timeouts set by users, because it awaits a checkpoint.
+
+It names a backup after the local time, and refuses a name that is older than the last one. So a pod's TZ would stop the
+backups when it is removed, and when daylight saving time ends.
+"""
 READERS = 4
 """The number of threads that read archived WAL in parallel. They mostly wait for the repository."""
 _CONFIGURING = threading.Lock()

@@ -22,6 +22,7 @@ from ha.backup.base_backups.completeness import assess
 from ha.backup.base_backups.expiry import Expiry, full_backups_to_keep
 from ha.backup.failure import failed
 from ha.backup.identity.copy_or_replacement import Installation, Place
+from ha.backup.pgbackrest import SESSION
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.s3 import s3_server
@@ -131,6 +132,16 @@ def test_keys_and_a_ca_that_are_added_later_are_used(repository, bucket):
     for file, text in added.items():
         file.write_text(text)
     assert tool.stanza(LINEAGE).archive
+
+
+def test_a_backup_follows_one_that_was_made_in_a_pod_with_another_time_zone(repository, monkeypatch):
+    tool, back_up = repository
+    for zone in ("JST-9", "UTC"):
+        monkeypatch.setenv("TZ", zone)
+        # The machine's PostgreSQL may lack a parameter of PGOPTIONS.
+        run(tool.backup(LINEAGE, "full", owner=OWNER), timeout_s=120, env=SESSION | {"PGOPTIONS": ""})
+        back_up.archive()
+    assert len(tool.stanza(LINEAGE).backups) == 2
 
 
 def test_expiry_deletes_exactly_what_is_older_than_the_needed_backup(repository):
