@@ -11,6 +11,7 @@ from typing import Any
 
 from cluster.kubectl import EXEC_EXIT_NOTICE
 from cluster.oncall.command_line import Invocation
+from cluster.operations.containers import WITHOUT_LIBPQ_VARIABLES
 from cluster.operations.pods import INSTANCES, POOLERS
 from cluster.shell import StepFailed, as_step_failure
 
@@ -40,7 +41,8 @@ class Pod:
     def command(self, *program: str, terminal: bool = False) -> list[str]:
         """Return the command that runs a program in the pod, connected to this process's stdin."""
         streams = ("--stdin", "--tty") if terminal else ("--stdin",)
-        return [*self.kubectl, "exec", *streams, self.name, f"--container={self.container}", "--", *program]
+        where = self.name, f"--container={self.container}"
+        return [*self.kubectl, "exec", *streams, *where, "--", *WITHOUT_LIBPQ_VARIABLES, *program]
 
     def run(
         self, *program: str, stdin: str = "", timeout_s: float, abandon: threading.Event | None = None

@@ -3,11 +3,13 @@
 from collections.abc import Mapping
 from typing import Any
 
-__all__ = ["LOCAL_LOGIN", "LOCAL_PSQL", "has_succeeded", "own_container"]
+__all__ = ["LOCAL_LOGIN", "LOCAL_PSQL", "WITHOUT_LIBPQ_VARIABLES", "has_succeeded", "own_container"]
 
 LOCAL_LOGIN = "--host=/run/postgresql", "--port=5432", "--username=postgres"
-LOCAL_PSQL = "psql", "--no-psqlrc", "-At", *LOCAL_LOGIN
-"""psql for an instance's container. It names the whole login, because a webhook may have added variables."""
+WITHOUT_LIBPQ_VARIABLES = "sh", "-c", 'unset $(env | grep -o "^PG[A-Z_]*"); exec "$0" "$@"'
+"""Runs the words after it without the variables that a webhook may have added for an application's login."""
+LOCAL_PSQL = *WITHOUT_LIBPQ_VARIABLES, "psql", "--no-psqlrc", "-At", *LOCAL_LOGIN
+"""psql for an instance's container."""
 
 
 def own_container(pod: Mapping[str, Any]) -> str:

@@ -64,7 +64,9 @@ SESSION = (
 The session must not time out between scrapes, and a standby cannot run serializable transactions.
 """
 TWIN_PASSWORD_FILE = f"{SECRETS_DIR}/{rotation_keys.twin_password(EXPORTER)}"
-START = f"""if grep -qs ^twins {SECRETS_DIR}/{rotation_keys.STAGE} && [ -e {TWIN_PASSWORD_FILE} ]; then
+START = f"""unset $(env | grep -o '^PG[A-Z_]*')
+export PGOPTIONS="$SESSION_OPTIONS"
+if grep -qs ^twins {SECRETS_DIR}/{rotation_keys.STAGE} && [ -e {TWIN_PASSWORD_FILE} ]; then
   export DATA_SOURCE_USER={rotation_keys.twin(EXPORTER)} DATA_SOURCE_PASS="$(cat {TWIN_PASSWORD_FILE})"
 fi
 case "$DATA_SOURCE_PASS" in *" "*)
@@ -72,7 +74,9 @@ case "$DATA_SOURCE_PASS" in *" "*)
 esac
 exec "$0" "$@"
 """
-"""The exporter's start script. During a password rotation it uses the twin role, a temporary second login.
+"""The exporter's start script. Its driver panics at some of libpq's variables, which a webhook may have added.
+
+During a password rotation it uses the twin role, a temporary second login.
 
 It also rejects a password with a space, because exporter 0.17.1 would fail and write the password to its log.
 """
@@ -182,7 +186,7 @@ def _env(settings: Settings, instances: str) -> list[k8s.EnvVar]:
     return [
         k8s.EnvVar(name="ORDINAL", value_from=k8s.EnvVarSource(field_ref=ordinal)),
         k8s.EnvVar(name="DATA_SOURCE_URI", value=f"{host}:{PORT}/{EXPORTER}?{options}"),
-        k8s.EnvVar(name="PGOPTIONS", value=SESSION),
+        k8s.EnvVar(name="SESSION_OPTIONS", value=SESSION),
         k8s.EnvVar(name="DATA_SOURCE_USER", value=EXPORTER),
         k8s.EnvVar(name="DATA_SOURCE_PASS", value_from=k8s.EnvVarSource(secret_key_ref=password)),
     ]

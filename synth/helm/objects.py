@@ -32,6 +32,8 @@ __all__ = ["build_objects"]
 TEST = "helm-test"
 LOG_IN = """\
 python3 -c "$REFUSED_PODS" $WORKLOADS
+unset $(env | grep -o '^PG[A-Z_]*')
+export PGPASSWORD="$MONITOR_PASSWORD"
 for url; do
   echo "$url"
   timeout 60 sh -c 'until psql --no-psqlrc --no-password -Atc "SELECT version()" "$0"; do sleep 3; done' "$url"
@@ -92,7 +94,7 @@ def _add_test_pod(chart: Construct, settings: Settings, workloads: Sequence[tupl
         image_pull_policy=settings.images.pulled,
         command=["sh", "-ec", script, TEST, *_urls(settings)],
         env=[
-            k8s.EnvVar(name="PGPASSWORD", value_from=k8s.EnvVarSource(secret_key_ref=password)),
+            k8s.EnvVar(name="MONITOR_PASSWORD", value_from=k8s.EnvVarSource(secret_key_ref=password)),
             k8s.EnvVar(name="REFUSED_PODS", value=Path(refused_pods.__file__).read_text(encoding="utf-8")),
             k8s.EnvVar(name="WORKLOADS", value=" ".join(map("/".join, workloads))),
         ],

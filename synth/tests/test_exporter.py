@@ -76,6 +76,13 @@ def test_the_exporter_does_not_start_with_a_password_that_it_would_log(
     assert (done.stdout, "has a space" in done.stderr, password in done.stderr) == (stdout, not stdout, False)
 
 
+def test_the_exporter_gets_none_of_an_applications_libpq_variables(with_exporter: Platform) -> None:
+    [container] = with_exporter.one("StatefulSet", "exporter")["spec"]["template"]["spec"]["containers"]
+    env = {"PGSERVICE": "shop", "PGHOSTADDR": "10.0.0.1", "PGOPTIONS": "other", "SESSION_OPTIONS": "own"}
+    printed = subprocess.check_output([*container["command"][:3], "env"], env=env, text=True)
+    assert [line for line in printed.splitlines() if line.startswith("PG")] == ["PGOPTIONS=own"]
+
+
 def test_only_the_exporter_role_uses_the_exporter_database_and_no_other() -> None:
     declared = databases_json(load(sets=[ON, "roles.report.in=pg_read_all_data"]))
     role = declared["roles"]["exporter"]

@@ -1,11 +1,13 @@
 """The files of `--format helm`. e2e/test_helm_template.py checks what Helm renders from them."""
 
 import json
+import subprocess
 
 import pytest
 import yaml
 
 from synth.__main__ import main
+from synth.helm.objects import LOG_IN
 from synth.helm.output import NAMESPACE, STATIC
 from synth.helm.refused_pods import refusal
 
@@ -69,3 +71,17 @@ REFUSED = [{"involvedObject": {"uid": "ours"}, "lastTimestamp": "2030", "message
 def test_helm_test_names_a_refusal_only_while_a_pod_is_missing(kind, status, events, expected):
     workload = {"kind": kind, "metadata": {"uid": "ours"}, "spec": {"replicas": 3}, "status": status}
     assert refusal(workload, events) == expected
+
+
+def test_helm_test_logs_in_with_its_own_password_and_no_other_libpq_variable(tmp_path):
+    for program, script in (("python3", "true"), ("psql", "env | grep ^PG")):
+        (tmp_path / program).write_text(f"#!/bin/sh\n{script}")
+        (tmp_path / program).chmod(0o755)
+    env = {
+        "PATH": f"{tmp_path}:/usr/bin:/bin",
+        "MONITOR_PASSWORD": "own",
+        "PGPASSWORD": "a",
+        "PGSERVICE": "b",
+    }
+    printed = subprocess.check_output(["sh", "-ec", LOG_IN, "test", "url"], env=env, text=True)
+    assert printed.split() == ["url", "PGPASSWORD=own"]

@@ -9,6 +9,7 @@ import pytest
 from cluster.oncall.instances import probe
 from cluster.oncall.psql import main, psql_command, warnings
 from cluster.oncall.tests.conftest import pod_for
+from ha.base.tests.test_environment import INJECTED
 
 
 def psql(instance, *arguments, database=None, stdin=""):
@@ -24,6 +25,13 @@ def test_input_arguments_and_the_exit_code_pass_through(server):
     flags = "-At", "--set=ON_ERROR_STOP=1", "--set=word=$HOME 'x'"
     assert psql(instance, *flags, stdin=script) == (3, "postgres|postgres|$HOME 'x'\n")
     assert warnings(instance, [instance]) == []
+
+
+def test_an_applications_variables_in_the_pod_are_ignored(server, monkeypatch):
+    for name, value in INJECTED.items():
+        monkeypatch.setenv(name, value)
+    assert psql(probe(pod_for(server)), "-Atc", "SELECT current_user") == (0, "postgres\n")
+    assert "PGSERVICE" not in pod_for(server).run("env", timeout_s=10)
 
 
 @pytest.mark.parametrize(("terminal", "expected"), [(True, "10min\n1h\n"), (False, "0\n0\n")])
