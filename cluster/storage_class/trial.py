@@ -1,7 +1,7 @@
 """Finds out whether a StorageClass provides the volumes that a move needs, before any claim is deleted.
 
 With WaitForFirstConsumer, only a pod gets a claim bound. So a trial StatefulSet starts one small pod for each new
-volume, all at once and under the instances' scheduling rules. A pod is ready once it has written to its volume.
+volume, all at once and under the instances' scheduling rules. A container is ready once it has written to its volume.
 """
 
 import json
@@ -25,8 +25,12 @@ COMPONENT = "volume-trial"
 PLACEMENT = (
     *("affinity", "topologySpreadConstraints", "nodeSelector", "tolerations", "schedulerName"),
     *("runtimeClassName", "securityContext", "imagePullSecrets", "serviceAccountName"),
+    *("priorityClassName", "automountServiceAccountToken"),
 )
-"""The fields of a pod's spec that decide where it runs, and as whom it mounts a volume."""
+"""The fields of a pod's spec that decide whether it is admitted, where it runs, and as whom it mounts a volume."""
+NEVER_READY = {"conditionType": "kube-flask/never"}
+"""A readiness gate that nothing sets. It keeps the pods out of a Service that selects a user's label."""
+DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 RESOURCES = {"cpu": "50m", "memory": "64Mi"}
 TIMEOUT_S, POLL_S = 300.0, 2.0
 """The timeout leaves an autoscaler time to add a node."""
@@ -64,14 +68,11 @@ def trial_stateful_set(original: Any, name: str, template: Template, replicas: i
         "resources": {"requests": RESOURCES, "limits": RESOURCES},
         "volumeMounts": [{"name": "data", "mountPath": "/trial"}],
     }
-    # The users' labels stay behind, because a Service may select them.
-    given = spec["template"].get("metadata", {})
-    mesh = {part: _mesh_marks(given.get(part, {})) for part in ("labels", "annotations")}
-    own = {
-        "containers": [container],
-        "automountServiceAccountToken": False,
-        "terminationGracePeriodSeconds": 1,
-    }
+    # A policy may demand the instances' labels and annotations, and they have the opt-outs of service meshes.
+    given = spec["template"]["metadata"]
+    annotations = given.get("annotations", {}) | {DEFAULT_CONTAINER: container["name"]}
+    metadata = {"labels": given["labels"] | labels, "annotations": annotations}
+    own = {"containers": [container], "readinessGates": [NEVER_READY], "terminationGracePeriodSeconds": 1}
     return {
         "apiVersion": "apps/v1",
         "kind": "StatefulSet",
@@ -80,7 +81,7 @@ def trial_stateful_set(original: Any, name: str, template: Template, replicas: i
             "replicas": replicas,
             "podManagementPolicy": "Parallel",
             "selector": {"matchLabels": labels},
-            "template": {"metadata": mesh | {"labels": mesh["labels"] | labels}, "spec": placement | own},
+            "template": {"metadata": metadata, "spec": placement | own},
             "volumeClaimTemplates": [
                 {"metadata": {"name": "data"}, "spec": spec["volumeClaimTemplates"][0]["spec"]}
             ],
@@ -88,8 +89,8 @@ def trial_stateful_set(original: Any, name: str, template: Template, replicas: i
     }
 
 
-def _mesh_marks(marks: dict[str, str]) -> dict[str, str]:
-    return {name: value for name, value in marks.items() if re.match(r"(\w+\.)?(istio|linkerd)\.io/", name)}
+def _has_written(pod: Any) -> bool:
+    return any(one["name"] == "trial" and one["ready"] for one in pod["status"].get("containerStatuses", ()))
 
 
 def _for_trial(value: Any, component: str) -> Any:
@@ -139,16 +140,18 @@ class Trial:
                 self._delete_stateful_sets()
                 manifest = trial_stateful_set(group.original, name, group.template, group.replicas)
                 self.kubectl.run("create", "--filename=-", stdin=json.dumps(manifest))
-                self._wait(name, group.template, group.replicas)
+                self._wait(group.template, group.replicas)
         finally:
             self.shell.say("removing the trial volumes")
             with signals_ignored():
                 self.remove()
 
-    def _wait(self, name: str, template: Template, replicas: int) -> None:
+    def _wait(self, template: Template, replicas: int) -> None:
         shown = ""
         for _ in attempts(TIMEOUT_S, POLL_S):
-            ready = self.kubectl.get("statefulset", name).get("status", {}).get("readyReplicas", 0)
+            ready = sum(
+                map(_has_written, self.kubectl.get("pods", self.installation.selector(COMPONENT))["items"])
+            )
             if ready == replicas:
                 return
             text = f"{ready} of {replicas} trial volumes of {template.size} work{self._latest_event()}"

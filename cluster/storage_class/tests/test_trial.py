@@ -1,6 +1,7 @@
 """The trial's pods are placed like the instances, and its volumes do not stay behind."""
 
 import json
+from copy import deepcopy
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -24,10 +25,7 @@ def original():
 def test_trial_pods_avoid_each_other_and_no_selector_of_the_instances_matches_them(original):
     spec = trial_stateful_set(original, "volume-trial", Template("15Gi", "fast"), 3)["spec"]
     pod, labels = spec["template"]["spec"], spec["selector"]["matchLabels"]
-    assert spec["template"]["metadata"] == {
-        "labels": labels | {"sidecar.istio.io/inject": "false", "istio.io/dataplane-mode": "none"},
-        "annotations": {"linkerd.io/inject": "disabled"},
-    }
+    assert labels.items() <= spec["template"]["metadata"]["labels"].items()
     [term] = pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
     for rule in (term, *pod["topologySpreadConstraints"]):
         assert rule["labelSelector"]["matchLabels"] == labels != original["spec"]["selector"]["matchLabels"]
@@ -36,14 +34,31 @@ def test_trial_pods_avoid_each_other_and_no_selector_of_the_instances_matches_th
     assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("fast", "15Gi")
 
 
+def test_trial_pods_have_what_policies_and_meshes_read_but_join_no_service(original):
+    marked = deepcopy(original)
+    given = marked["spec"]["template"]
+    given["metadata"]["labels"]["team"] = given["metadata"]["annotations"]["owner"] = "shop"
+    given["spec"]["priorityClassName"] = "database"
+    template = trial_stateful_set(marked, "volume-trial", Template("15Gi", "fast"), 3)["spec"]["template"]
+    marks = template["metadata"]["labels"] | template["metadata"]["annotations"]
+    wanted = {"team": "shop", "owner": "shop", "app.kubernetes.io/managed-by": "kube-flask"}
+    wanted |= {"sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"}
+    assert wanted.items() <= marks.items()
+    assert template["spec"]["priorityClassName"] == "database"
+    assert template["spec"]["readinessGates"]
+
+
 def test_the_voting_instances_claims_stay_while_the_read_replicas_are_tried(tmp_path, original):
     calls = []
 
     def run(verb, kind, *_, stdin="", **__):
         calls.append(f"{verb} {json.loads(stdin)['metadata']['name'] if stdin else kind}")
 
-    found = {"items": [], "status": {"readyReplicas": 3}}
-    kubectl = SimpleNamespace(run=run, get=lambda *_: found, try_run=lambda *_: None)
+    def get(kind, _):
+        pod = {"status": {"containerStatuses": [{"name": "trial", "ready": True}]}}
+        return {"items": [pod] * 3 if kind == "pods" else []}
+
+    kubectl = SimpleNamespace(run=run, get=get, try_run=lambda *_: None)
     group = Group(original, Template("15Gi", "static"), 3)
     Trial(Installation((), "db", "shop"), kubectl, Shell(tmp_path / "log")).run([group, group])
     assert calls[1:] == [
