@@ -12,6 +12,7 @@ from cluster.deploy import admission, objects
 from cluster.deploy.tests.test_trusted_ca import LEAF, STRANGER
 from cluster.kubectl import Kubectl as PlainKubectl
 from cluster.manifests import documents
+from cluster.operations import service_proxy
 from cluster.settings import Settings
 from e2e.support import helm
 from e2e.support.helm import Release
@@ -122,6 +123,15 @@ def test_unchecked_pods_do_not_stop_a_deploy(shop: OtherDeployment) -> None:
         PlainKubectl([*shop.kubectl.program, "--as=reader"]), documents(shop.folder / shop.out), ()
     )
     assert (note.is_note, "you may not create pods" in note.what) == (True, True)
+
+
+def test_a_proxy_that_runs_on_no_node_does_not_count(shop: OtherDeployment) -> None:
+    labels = {"app": "replaced"}
+    pod = {"nodeSelector": labels, "containers": [{"name": "main", "image": "none"}]}
+    spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
+    daemon = {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "antrea-agent"}}
+    create(shop.kubectl, daemon | {"spec": spec})
+    assert service_proxy.find(PlainKubectl(shop.kubectl.program)).name.startswith("kube-proxy")
 
 
 def test_an_unrelated_ca_is_refused_only_if_tls_is_required(shop: OtherDeployment) -> None:

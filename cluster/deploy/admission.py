@@ -12,11 +12,14 @@ from cluster.deploy.objects import Key, Object
 from cluster.kubectl import Kubectl
 from cluster.operations import refusals
 from cluster.operations.diagnosis import Problem
-from cluster.operations.pod_dry_run import CONTROLLERS, UNCHECKED, pod_of, refusal
+from cluster.operations.pod_dry_run import CONTROLLERS, UNCHECKED, account_of, pod_of, refusal
+from synth.settings.quantity import exact
 
 __all__ = ["check", "judge"]
 
 THREADS = 4
+QUOTA = re.compile(r"requested: (\S+), used: \S+, limited: (\S+)")
+"""The API server lists the exceeded resources in the same order in each part."""
 
 
 def check(kubectl: Kubectl, wanted: Sequence[Object], applied: Collection[Key]) -> list[Problem]:
@@ -29,11 +32,18 @@ def check(kubectl: Kubectl, wanted: Sequence[Object], applied: Collection[Key]) 
     ]
     with ThreadPoolExecutor(THREADS) as threads:
         answers = threads.map(lambda one: refusal(kubectl, pod_of(one, accounts)), workloads)
-        return judge(dict(zip(map(objects.key, workloads), answers, strict=True)), applied)
+        by_workload = dict(zip(map(objects.key, workloads), answers, strict=True))
+    stand_ins = {objects.key(one) for one in workloads if account_of(one) not in {"", "default", *accounts}}
+    return judge(by_workload, applied, stand_ins)
 
 
-def judge(answers: Mapping[Key, str], applied: Collection[Key]) -> list[Problem]:
-    """Return the problems, given each workload's refusal, which is empty for an admitted pod."""
+def judge(
+    answers: Mapping[Key, str], applied: Collection[Key], stand_ins: Collection[Key] = ()
+) -> list[Problem]:
+    """Return the problems, given each workload's refusal, which is empty for an admitted pod.
+
+    `stand_ins` are the workloads whose pods had the default ServiceAccount, because their own does not exist yet.
+    """
     found: list[Problem] = []
     refused: dict[tuple[str, bool], list[str]] = {}
     for key, answer in answers.items():
@@ -42,14 +52,28 @@ def judge(answers: Mapping[Key, str], applied: Collection[Key]) -> list[Problem]
                 Problem(f"the admission of the pods was not checked, because {why}", "", is_note=True)
             )
         elif answer:
-            # The dry run's pod counts against a quota on top of those that it would replace, and may lack its account.
-            is_certain = not re.search(r"exceeded quota|service ?account", answer, re.IGNORECASE)
-            if key in applied or "exceeded quota" not in answer:
-                refused.setdefault((answer, is_certain and key in applied), []).append(str(key))
+            # The dry run's pod counts against a quota on top of those that it would replace.
+            may_fit = "exceeded quota" in answer and not _exceeds_whole_quota(answer)
+            lacked_account = key in stand_ins and re.search("service ?account", answer, re.IGNORECASE)
+            if key in applied or not may_fit:
+                blocks = key in applied and not may_fit and not lacked_account
+                refused.setdefault((answer, blocks), []).append(str(key))
     for (answer, blocks), names in refused.items():
         what = f"the cluster {'refuses' if blocks else 'may refuse'} new pods of {', '.join(names)}: {answer}"
         found.append(Problem(what, refusals.remedy(answer), is_note=not blocks))
     return list(dict.fromkeys(found))
+
+
+def _exceeds_whole_quota(answer: str) -> bool:
+    """Return whether the pod would exceed the ResourceQuota even as the namespace's only one."""
+    if not (found := QUOTA.search(answer)):
+        return False
+    requested, limited = (re.findall(r"=([^,]+)", one) for one in found.groups())
+    return any(_amount(one) > _amount(limit) for one, limit in zip(requested, limited, strict=False))
+
+
+def _amount(quantity: str) -> float:
+    return 0 if quantity == "0" else float(exact(quantity, "quota"))
 
 
 def _of_kind(wanted: Sequence[Object], *kinds: str) -> list[Object]:

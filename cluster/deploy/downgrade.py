@@ -26,7 +26,8 @@ def check(shell: Shell, kubectl: Kubectl, selector: str, image: str, *, restarts
         for one in pod["spec"]["containers"]
         if one["name"] == CONTAINER
     }
-    replaced = set(servers.values()) - {image}
+    # A webhook may have changed the pods' registry, or added a digest.
+    replaced = {one for one in servers.values() if _tag(one) != _tag(image)}
     if not pods or not (replaced or restarts):
         return ""
     new = None
@@ -59,9 +60,14 @@ def compare(
     return f"note: the PostgreSQL in {image} was not compared with the running one" if replaced else ""
 
 
+def _tag(reference: str) -> str:
+    name, _, digest = reference.partition("@")
+    return name.rpartition("/")[2].partition(":")[2] or digest
+
+
 def _build_order(reference: str) -> tuple[int, ...]:
     """Return the release and the timestamp in a generated tag, or nothing for a user's own tag."""
-    tag = reference.rpartition("/")[2].partition(":")[2]
+    tag = _tag(reference)
     return (
         (*version_tuple(tag), int(package_cache.timestamp_of(tag) or 0)) if GENERATED.fullmatch(tag) else ()
     )

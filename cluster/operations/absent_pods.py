@@ -10,7 +10,7 @@ from typing import Any
 from cluster.kubectl import Kubectl
 from cluster.operations import refusals
 from cluster.operations.diagnosis import Problem
-from cluster.operations.pod_dry_run import UNCHECKED, pod_of, refusal
+from cluster.operations.pod_dry_run import UNCHECKED, account_of, pod_of, refusal
 
 __all__ = ["absent", "check", "explain"]
 
@@ -25,8 +25,7 @@ def check(kubectl: Kubectl, objects: Sequence[Object], command: str) -> list[Pro
     found = []
     for one in objects:
         if one["kind"] == "StatefulSet" and (pods := absent(one, objects)):
-            account = one["spec"]["template"]["spec"].get("serviceAccountName", "")
-            answer = refusal(kubectl, pod_of(one, [account]))
+            answer = refusal(kubectl, pod_of(one, [account_of(one)]))
             found.append(explain(one["metadata"]["name"], pods, answer, command))
     return found
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from cluster.kubectl import Kubectl, KubectlError
 
-__all__ = ["CONTROLLERS", "UNCHECKED", "pod_of", "refusal"]
+__all__ = ["CONTROLLERS", "UNCHECKED", "account_of", "pod_of", "refusal"]
 
 Object = Mapping[str, Any]
 CONTROLLERS = {
@@ -29,12 +29,21 @@ UNCHECKED = {
 """The answers that say nothing about the pod, with the reason to print."""
 
 
+def _template(workload: Object) -> Any:
+    return workload["spec"].get("jobTemplate", workload)["spec"]["template"]
+
+
+def account_of(workload: Object) -> str:
+    """Return the ServiceAccount that the workload's pods name, or ""."""
+    return str(_template(workload)["spec"].get("serviceAccountName", ""))
+
+
 def pod_of(workload: Object, accounts: Collection[str]) -> dict[str, Any]:
     """Return a pod like those of the workload. `accounts` are the ServiceAccounts that exist."""
     name, spec = workload["metadata"]["name"], workload["spec"]
-    template = spec.get("jobTemplate", {}).get("spec", spec)["template"]
+    template = _template(workload)
     pod = dict(template["spec"])
-    if pod.get("serviceAccountName") not in accounts:
+    if account_of(workload) not in accounts:
         # The API server refuses a pod whose account is missing before any policy sees it.
         pod.pop("serviceAccountName", None)
     claims = [one["metadata"]["name"] for one in spec.get("volumeClaimTemplates", ())]
@@ -45,8 +54,20 @@ def pod_of(workload: Object, accounts: Collection[str]) -> dict[str, Any]:
     version, kind = CONTROLLERS[workload["kind"]]
     owner = {"apiVersion": version, "kind": kind, "name": name, "uid": NO_UID, "controller": True}
     identity = {"generateName": f"{name}-", "namespace": workload["metadata"].get("namespace", "")}
-    metadata = {**template["metadata"], **identity, "ownerReferences": [owner]}
+    labels = _controllers_labels(kind, name) | template["metadata"].get("labels", {})
+    metadata = {**template["metadata"], **identity, "labels": labels, "ownerReferences": [owner]}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod}
+
+
+def _controllers_labels(kind: str, name: str) -> dict[str, str]:
+    """Return the labels that a controller adds to its pods. Policies use them to exempt Jobs, for example."""
+    if kind == "Job":
+        own = {"job-name": name, "controller-uid": NO_UID}
+        return own | {f"batch.kubernetes.io/{key}": value for key, value in own.items()}
+    if kind == "StatefulSet":
+        own = {"statefulset.kubernetes.io/pod-name": f"{name}-0", "apps.kubernetes.io/pod-index": "0"}
+        return own | {"controller-revision-hash": f"{name}-0"}
+    return {"pod-template-hash": "0"}
 
 
 def refusal(kubectl: Kubectl, pod: Object) -> str:

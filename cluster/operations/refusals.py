@@ -5,6 +5,7 @@ import re
 __all__ = ["remedy"]
 
 REMEDIES = {
+    r"failed calling webhook": "have an administrator repair that webhook, which fails for all pods that it selects",
     r"security context constraint": (
         "have an OpenShift administrator allow user 999, as in docs/how-to/delivery.md#openshift"
     ),

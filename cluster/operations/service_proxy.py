@@ -20,7 +20,9 @@ OWN_PROXIES = {
     "ovnkube-node": "OVN-Kubernetes",
 }
 """The network plugins that route the pods' Service traffic themselves, even beside kube-proxy, by their DaemonSet."""
-EACH = '--output=jsonpath={{range .items[*]}}{{.metadata.name}} {{{pod}.containers[*].image}}{{"\\n"}}{{end}}'
+EACH = '--output=jsonpath={{range .items[{which}]}}{{.metadata.name}} {{{pod}.containers[*].image}}{{"\\n"}}{{end}}'
+SCHEDULED = "?(@.status.desiredNumberScheduled>0)"
+"""A replaced proxy's DaemonSet often stays, with a node selector that matches nothing. Calico's eBPF mode does that."""
 TIMEOUT_S = 20
 
 
@@ -34,13 +36,13 @@ class ServiceProxy(NamedTuple):
 
 def find(kubectl: Kubectl) -> ServiceProxy:
     """Return the cluster's proxy, which is unknown without the right to list DaemonSets."""
-    listed = "get", "daemonsets", "--all-namespaces", EACH.format(pod=".spec.template.spec")
+    listed = "get", "daemonsets", "--all-namespaces", EACH.format(which=SCHEDULED, pod=".spec.template.spec")
     if (daemons := kubectl.try_run(*listed, timeout_s=TIMEOUT_S)) is None:
         return ServiceProxy()
     # GKE runs kube-proxy as static pods.
     static = "get", "pods", "--namespace=kube-system", "--selector=component=kube-proxy"
     return recognize(
-        daemons + (kubectl.try_run(*static, EACH.format(pod=".spec"), timeout_s=TIMEOUT_S) or "")
+        daemons + (kubectl.try_run(*static, EACH.format(which="*", pod=".spec"), timeout_s=TIMEOUT_S) or "")
     )
 
 

@@ -9,6 +9,7 @@ from cluster.deploy.tests.test_preflight import POSTGRES, WANTED
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.pod_dry_run import pod_of
 
+QUOTA = "exceeded quota: q, requested: {}, used: {}, limited: {}"
 KYVERNO = 'admission webhook "validate.kyverno.svc-fail" denied the request: '
 
 
@@ -24,7 +25,11 @@ KYVERNO = 'admission webhook "validate.kyverno.svc-fail" denied the request: '
         ("no PriorityClass with name db was found", "pods.priority_class", False),
         ("unable to validate against any security context constraint: [provider", "OpenShift", False),
         (f"{KYVERNO}Liveness probes are required.", "patches", False),
-        ("exceeded quota: q, requested: limits.cpu=2, used: limits.cpu=9", "raise the ResourceQuota", True),
+        ('failed calling webhook "labels.example.org": connection refused', "repair that webhook", False),
+        (QUOTA.format("limits.cpu=2", "limits.cpu=9", "limits.cpu=10"), "raise the ResourceQuota", True),
+        (QUOTA.format("cpu=500m,memory=1Gi", "cpu=1,memory=0", "cpu=1,memory=1Gi"), "ResourceQuota", True),
+        (QUOTA.format("cpu=500m,memory=1Gi", "cpu=1,memory=0", "cpu=1,memory=900Mi"), "ResourceQuota", False),
+        (QUOTA.format("pods=1", "pods=0", "pods=0"), "ResourceQuota", False),
         (f"{KYVERNO}The default ServiceAccount is not allowed.", "patches", True),
         ('namespaces "shop" not found', "", True),
         ('User "a" cannot create resource "pods" in API group ""', "", True),
@@ -32,7 +37,7 @@ KYVERNO = 'admission webhook "validate.kyverno.svc-fail" denied the request: '
 )
 def test_a_refusal_gets_its_remedy_and_stops_only_a_change_of_that_workload(answer, remedy, is_note):
     answers = {POSTGRES: answer, Key("Deployment", "pgpool"): ""}
-    [problem] = judge(answers, {POSTGRES})
+    [problem] = judge(answers, {POSTGRES}, stand_ins={POSTGRES})
     assert (remedy in problem.remedy, problem.is_note, "pgpool" in problem.what) == (True, is_note, False)
     assert all(one.is_note for one in judge(answers, ()))
 
@@ -51,6 +56,20 @@ def test_the_pod_has_its_claim_and_only_an_account_that_exists():
     }
 
 
+@pytest.mark.parametrize(
+    ("kind", "label"),
+    [
+        ("Job", "batch.kubernetes.io/job-name"),
+        ("CronJob", "job-name"),
+        ("StatefulSet", "statefulset.kubernetes.io/pod-name"),
+        ("Deployment", "pod-template-hash"),
+    ],
+)
+def test_the_pod_has_its_controllers_labels(kind, label):
+    workload = next(one for one in WANTED if one["kind"] == kind)
+    assert {label, "app.kubernetes.io/name"} <= pod_of(workload, ())["metadata"]["labels"].keys()
+
+
 def answering(stderr):
     return Kubectl(("sh", "-c", 'printf %s "$0" >&2; exit 1', stderr))
 
@@ -60,6 +79,15 @@ def test_workloads_with_the_same_refusal_share_a_line_without_kubectls_preamble(
     workloads = [one for one in WANTED if one["kind"] == "Deployment"]
     [problem] = check(answering(stderr), workloads, by_key(workloads))
     assert problem.what == "the cluster refuses new pods of Deployment/pgpool, Deployment/todo: no way"
+
+
+@pytest.mark.parametrize(
+    ("workload", "is_note"), [(POSTGRES, True), (Key("Deployment", "todo", "kube-flask"), False)]
+)
+def test_a_refusal_that_names_the_account_is_doubted_only_if_the_pod_lacked_its_own(workload, is_note):
+    vault = answering("Error from server: failed to find service account volume mount")
+    [problem] = check(vault, [by_key(WANTED)[workload]], {workload})
+    assert problem.is_note is is_note
 
 
 def test_an_unreachable_api_server_is_no_refusal():

@@ -55,6 +55,7 @@ def test_without_docker_the_tags_decide(new, running, expected):
         (["mine"], True, "amd64", "warning"),
         (["other"], True, "", "note"),
         (["mine"], False, "amd64", ""),
+        (["mine@sha256:0a"], False, "amd64", ""),
         ([], True, "amd64", ""),
     ],
 )
@@ -66,7 +67,7 @@ def test_the_image_is_pulled_for_its_architecture_and_only_if_pods_may_change(
     monkeypatch.setattr(
         contents, "in_registry", lambda *_: pulled.append(os.getenv(PLATFORM)) or image("17.9")
     )
-    containers = [{"name": "postgres", "image": f"r/postgres:{tag}"} for tag in running]
+    containers = [{"name": "postgres", "image": f"mirror:5000/r/postgres:{tag}"} for tag in running]
     pods = [{"metadata": {"name": "postgres-0"}, "spec": {"containers": [one]}} for one in containers]
     kubectl = SimpleNamespace(
         get=lambda *_: {"items": pods}, try_run=lambda *_: "downloaded 1\npostgres (PostgreSQL) 17.10"
