@@ -15,7 +15,8 @@ COMPONENT, NODES = "app.kubernetes.io/name", "kube-flask/nodes"
 def problems(wanted: Sequence[Object], live: Mapping[Key, Object]) -> Iterator[Problem]:
     """Yield what is wrong with the StatefulSets of the manifests, given the installation's existing objects."""
     for key, new in objects.by_key(wanted).items():
-        if key.kind == "StatefulSet" and (old := live.get(key)):
+        # The exporters' StatefulSets have no volumes.
+        if "volumeClaimTemplates" in new.get("spec", {}) and (old := live.get(key)):
             yield from filter(None, (_shrink(old, new), _class(old, new), _size(old, new)))
 
 

@@ -195,3 +195,11 @@ def test_a_class_that_keeps_the_volumes_of_restore_tests_is_noted(sets, is_noted
     classes = [storage_class("kept", "true") | {"reclaimPolicy": "Retain"}, storage_class("deleted")]
     found = problems(replace(GOOD, classes=classes), load(sets=sets), WANTED, "kubectl")
     assert [one.is_note and "leaves one of 10Gi behind" in one.what for one in found] == [True] * is_noted
+
+
+def test_an_existing_stateful_set_without_volumes_is_no_problem():
+    exporter = deepcopy(by_key(WANTED)[POSTGRES])
+    exporter["metadata"]["name"] = "exporter"
+    del exporter["spec"]["volumeClaimTemplates"]
+    wanted = [*WANTED, exporter]
+    assert problems(replace(GOOD, live=by_key(wanted)), Settings(), wanted, "kubectl") == []
