@@ -233,9 +233,10 @@ def _replay(context: CommandContext, args: argparse.Namespace) -> int:
     from chaos.faults.plan import plan_of
 
     with _readable(args.history):
-        if pairs := replay_arguments(stream(args.history)):
-            raise ReportError(f"{args.history} is a history of pairs; run `kube-flask chaos pairs {pairs}`.")
-        steps = plan_of(stream(args.history))
+        pairs = replay_arguments(stream(args.history))
+        steps = () if pairs else plan_of(stream(args.history))
+    if pairs:
+        raise ReportError(f"{args.history} is a history of pairs; run `kube-flask chaos pairs {pairs}`.")
     if not steps:
         raise ReportError(f"{args.history} holds no fault, so there is nothing to replay.")
     return _campaign(context, args, load(BASE).with_faults(steps, "replay"), None)

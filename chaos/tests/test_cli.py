@@ -141,7 +141,7 @@ def test_replay_names_the_command_for_a_history_of_pairs(settings, tmp_path, cap
         history.append(Run("r", "pairs-paused", "kind", (), 1, "0.16.0", "", 0.0, seed=7))
         history.append(FaultMark("paused+reload", "inject", 1.0, on="postgres-0"))
     assert cli.main(["replay", str(tmp_path / "x.jsonl")]) == 2
-    assert "run `kube-flask chaos pairs --seed 7 paused+reload`" in capsys.readouterr().err
+    assert capsys.readouterr().err.endswith("kube-flask chaos pairs --seed 7 paused+reload`.\n")
 
 
 @pytest.mark.parametrize(
