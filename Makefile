@@ -14,10 +14,10 @@ CORES := $(shell getconf _NPROCESSORS_ONLN)
 # Many tests wait for a process or a server, so one more worker than there are cores saves a fifth of the time.
 TESTS := $(PYTEST) $(wildcard $(UNIT)) docs/tests --ignore $(GKE_ON_KIND) --dist worksteal --numprocesses $$(($(CORES) + 1))
 # xdist's messages, and its collection of all tests in every worker, take a fifth of the CPU time. Two cores cannot spare
-# that, so they run four groups side by side instead. The two groups that hardly wait get the CPU that the others leave.
+# that, so they run five groups side by side instead. The groups that hardly wait get the CPU that the others leave.
 IN_GROUPS := $(if $(ARGS),,$(filter 2,$(CORES)))
 MODELS := ha/quorum ha/decider ha/tests/simulation chaos/checkers chaos/report
-GROUPS := unit-ha unit-chaos unit-models unit-rest
+GROUPS := unit-ha unit-chaos unit-models unit-synth unit-rest
 SLOW := (full or deep) and not install
 FEATURES = $(shell sed -nE 's/^  "([a-z_]+): feature: .*/\1/p' pyproject.toml)
 # Checked while this file is read, so that a typing error is reported before a cluster is created.
@@ -64,8 +64,10 @@ unit-chaos:
 	@$(PYTEST) -q chaos app --ignore $(GKE_ON_KIND) $(MODELS:%=--ignore %)
 unit-models:
 	@nice $(PYTEST) -q $(MODELS)
+unit-synth:
+	@nice $(PYTEST) -q synth docs/tests
 unit-rest:
-	@nice $(PYTEST) -q $(filter-out ha chaos app,$(wildcard $(UNIT))) docs/tests
+	@nice $(PYTEST) -q $(filter-out ha chaos app synth,$(wildcard $(UNIT)))
 unit-full: images .make/node ## run the slow unit tests; some take programs from the images [FEATURE=backup ARGS='-k quiet']
 	@$(TESTS) -m "$(SLOW)$(if $(FEATURE), and $(FEATURE))" $(ARGS)
 deep: $(PROGRAM) .make/node ## run the unit tests with the slow ones and many more examples, a deeper model check of elections, the simulation and the life-cycle test (hours, gigabytes, Docker) [SCHEDULES=2000 SEEDS=1-169 STEPS=12]
