@@ -22,6 +22,9 @@ INCREASES = {
     "max_locks_per_transaction": 16,
 }
 """How much the test raises each parameter. All of them must be at least as high on a standby as on the primary."""
+NEXT_SEGMENT = "SELECT pg_logical_emit_message(true, 'test', ''), pg_switch_wal()"
+BACKLOG = 12
+"""The agent raises wal_keep_size once this many segments wait for the archive."""
 REPLAYS = "SELECT wait_event <> 'RecoveryPause' FROM pg_stat_activity WHERE backend_type = 'startup'"
 
 
@@ -102,3 +105,26 @@ def test_a_value_that_prevents_startup_is_undone_and_the_others_are_kept(
         )
     finally:
         psql(kubectl, standby, f"ALTER SYSTEM RESET {good}", f"ALTER SYSTEM RESET {bad}")
+
+
+@pytest.mark.full
+def test_a_low_wal_keep_size_loses_no_wal_while_the_backup_repository_is_down(
+    target: KindTarget, kubectl: Kubectl
+) -> None:
+    pod = primary(target).name
+    kept = partial(show, kubectl, pod, "wal_keep_size")
+    psql(kubectl, pod, "ALTER SYSTEM SET wal_keep_size = '16MB'", RELOAD)
+    try:
+        kubectl("scale", "statefulset/backup", "--replicas=0")
+        kubectl("wait", "pod/backup-0", "--for=delete", "--timeout=50s")
+        [first] = psql(kubectl, pod, "SELECT pg_walfile_name(pg_current_wal_insert_lsn())")
+        psql(kubectl, pod, *[NEXT_SEGMENT] * BACKLOG)
+        eventually(kept, lambda seen: seen != ["16MB"], within=DEADLINES.restarted)
+        psql(kubectl, pod, "CHECKPOINT", NEXT_SEGMENT, "CHECKPOINT")
+        assert first in psql(kubectl, pod, "SELECT name FROM pg_ls_waldir()")
+        kubectl("scale", "statefulset/backup", "--replicas=1")
+        eventually(kept, lambda seen: seen == ["16MB"], within=DEADLINES.healthy)
+        assert not status(kubectl, pod)["backup"]["broken"]
+    finally:
+        kubectl("scale", "statefulset/backup", "--replicas=1")
+        psql(kubectl, pod, "ALTER SYSTEM RESET wal_keep_size", RELOAD)

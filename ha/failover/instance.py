@@ -12,6 +12,7 @@ from ha.backup.base_backups.backups import Backups
 from ha.backup.identity.installation_state import InstallationState
 from ha.backup.restore.restore_from_backup import Restoring
 from ha.backup.restore.restore_in_place import InPlaceRestore
+from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.base.names import named
 from ha.base.process import Heartbeat
 from ha.base.settings import Member, Settings
@@ -134,8 +135,8 @@ class Instance:
             self.peers.voter_statuses,
             self.control.status,
             self.installation,
+            WalRetention(settings.run, self.control.altered, lambda: self.declared.now.parameters),
             lambda: self.declared.now.backup,
-            lambda: self.declared.now.parameters,
         )
         self.in_place_restore = InPlaceRestore(
             self.voter, self.volume, self.control.stop, self.peers.forget, self.control.beat

@@ -25,6 +25,7 @@ from ha.backup.repository_config import save_passphrase
 from ha.backup.succession import installation_of, left_behind
 from ha.backup.wal_archiving.archive_index import ArchiveIndex
 from ha.backup.wal_archiving.archiving import ArchiveTerm, Archiving
+from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.base.logs import failure_level
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
@@ -66,14 +67,14 @@ class Backups:
         answers: Callable[[], Answers],
         status: Callable[[], NodeStatus],
         installation: InstallationState,
+        retention: WalRetention,
         declared: Callable[[], Mapping[str, Any]] = dict,
-        parameters: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
         self._settings = settings
         self._declared, self._schedule = declared, settings.backup
         self._voter = voter
         self._server = server
-        self.archiving = Archiving(settings, voter, server, answers, status, installation, parameters)
+        self.archiving = Archiving(settings, voter, server, answers, status, installation, retention)
         self._installation = installation
         self._listing: Completeness | None = None
         """What the repository had at the last read. A backup counts only once a read has shown all of its WAL."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ha.backup.catalog import Stanza
-from ha.backup.wal_archiving.archive_position import KEPT, end_of, histories, keep_line, kept, segment_at
+from ha.backup.wal_archiving.archive_position import KEPT, end_of, histories, kept, segment_at
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, ancestors, segment_named
 
 BEFORE = (
@@ -54,19 +54,3 @@ def test_segment_names_round_trip() -> None:
     assert segment_named("0000000200000001000000FF") == Segment(0x1FF, 2)
     assert Segment(0x1FF, 2).name == "0000000200000001000000FF"
     assert segment_named("000000020000000100000052.partial") is None
-
-
-@pytest.mark.parametrize(
-    ("count", "own", "megabytes"),
-    [
-        (48, None, 768),
-        (48, "32MB", 768),
-        (48, "2GB", 2048),
-        (48, "1.5 GB", 1536),
-        (48, "900", 900),
-        (KEPT, "2GB", 0),
-    ],
-)
-def test_the_larger_of_a_backlog_and_the_users_wal_keep_size_is_kept(count, own, megabytes):
-    line = keep_line(count, {"wal_keep_size": own} if own else {})
-    assert line == (f"wal_keep_size = '{megabytes}MB'\n" if megabytes else "")

@@ -18,6 +18,7 @@ from ha.backup.identity.installation_state import InstallationState
 from ha.backup.pgbackrest import PgBackRest
 from ha.backup.wal_archiving import archiving as tested
 from ha.backup.wal_archiving.archiving import Archiving, Poll
+from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.monitoring.status import NodeStatus
@@ -88,6 +89,7 @@ class Primary:
         self.tool = Noted(settings)
         monkeypatch.setattr(tested, "PgBackRest", lambda *_, **__: self.tool)
         self.settings, self.server = settings, world.postgres
+        self.altered = world.instance.control.altered
         self.tool.made, self.tool.pushed = [], []
         self.tool.there = Stanza(LINEAGE, archive="17-1", last=Segment(1, 1))
         self.look = Poll(4, 5 * SEGMENT_BYTES + 500, 2, {})
@@ -115,6 +117,7 @@ class Primary:
             lambda: self.answers,
             lambda: self.status,
             self.installation,
+            WalRetention(self.settings.run, self.altered),
         )
         self.archiving._poll = lambda: self.look
         self.archiving._lineages._record_in_database = self.note

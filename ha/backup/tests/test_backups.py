@@ -18,6 +18,7 @@ from ha.backup.lineage import began, mint
 from ha.backup.report import warnings
 from ha.backup.wal_archiving.archive_position import segment_at
 from ha.backup.wal_archiving.archiving import ArchiveTerm
+from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
 from ha.postgres.cloning.clone import Abandoned
@@ -45,6 +46,7 @@ class Primary:
             dict,
             world.instance.status,
             world.instance.installation,
+            WalRetention(settings.run, world.instance.control.altered),
             lambda: self.declared,
         )
         archiving = self.backups.archiving

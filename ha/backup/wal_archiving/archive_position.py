@@ -6,8 +6,7 @@ archiving continues with the segment in which a later backup begins. The archive
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ha.backup.catalog import Stanza
@@ -15,15 +14,13 @@ from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, history_name, segment_of
 from ha.quorum.record import Epoch
 
-__all__ = ["KEPT", "ArchiveTerm", "end_of", "histories", "keep_line", "kept", "must_drop", "segment_at"]
+__all__ = ["KEPT", "ArchiveTerm", "end_of", "histories", "kept", "must_drop", "segment_at"]
 
 KEPT = 16
 """The number of segments that PostgreSQL keeps by default (wal_keep_size in kube-flask.conf)."""
 AHEAD = 8
 """The most segments that PostgreSQL is expected to write before the agent's next poll. They are kept as a margin."""
 MIN_FREE_PERCENT = 10
-SIZE = re.compile(r"\s*(\d+\.?\d*)\s*(B|kB|MB|GB|TB)?\s*")
-UNIT_BYTES = {"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
 
 
 @dataclass(frozen=True)
@@ -64,18 +61,6 @@ def kept(now: int, waiting: int) -> int:
     if waiting <= 1:
         return KEPT
     return now if now >= waiting + AHEAD else KEPT * (waiting // KEPT + 2)
-
-
-def keep_line(count: int, parameters: Mapping[str, str]) -> str:
-    """Return the configuration that keeps `count` segments for a backlog, or "" if there is none.
-
-    It overrides the wal_keep_size in `postgres.parameters`, and so is never lower than that.
-    """
-    if count <= KEPT:
-        return ""
-    own = SIZE.fullmatch(parameters.get("wal_keep_size", ""))
-    own_bytes = int(float(own[1]) * UNIT_BYTES[own[2] or "MB"]) if own else 0
-    return f"wal_keep_size = '{max(count * SEGMENT_BYTES, own_bytes) >> 20}MB'\n"
 
 
 def must_drop(space: DiskSpace | None, count: int) -> bool:

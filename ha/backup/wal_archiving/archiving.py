@@ -12,7 +12,7 @@ import logging
 import re
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass
 
@@ -26,14 +26,13 @@ from ha.backup.wal_archiving.archive_position import (
     ArchiveTerm,
     end_of,
     histories,
-    keep_line,
     kept,
     must_drop,
     segment_at,
 )
 from ha.backup.wal_archiving.lineage_choice import LineageChoice
 from ha.backup.wal_archiving.parallel_push import WINDOW, in_order, unbroken_end
-from ha.base.atomic_file import put
+from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.base.logs import FailureLog
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
@@ -69,8 +68,6 @@ BEAT_AFTER = 8
 Point-in-time recovery finds a time only by commit records, and an import in one transaction can fill hundreds of
 segments without any.
 """
-FILE = "wal-kept.conf"
-"""The file in the run folder that sets wal_keep_size. kube-flask.conf includes it."""
 POLL_QUERY = """
 SELECT CASE WHEN NOT pg_is_in_recovery() THEN current_setting('kube_flask.epoch')::bigint END,
        CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn()::text END,
@@ -114,9 +111,9 @@ class Archiving:
         answers: Callable[[], Answers],
         status: Callable[[], NodeStatus],
         installation: InstallationState,
-        parameters: Callable[[], Mapping[str, str]] = dict,
+        retention: WalRetention,
     ) -> None:
-        self._settings, self._parameters = settings, parameters
+        self._settings, self._retention = settings, retention
         self._voter = voter
         self._server = server
         self._answers = answers
@@ -171,7 +168,7 @@ class Archiving:
         # On a nearly full volume, PostgreSQL may need the space of its old WAL in order to start.
         if numbers and must_drop(disk_space_of(self._settings.volume), self._kept):
             self._oldest, self._kept = 0, KEPT
-        put(self._settings.run / FILE, keep_line(self._kept, self._parameters()))
+        self._retention.keep(self._kept)
 
     def begin_again(self, conflict: str = "") -> None:
         """Choose the lineage again, as a new primary does. With a conflict, a new lineage begins."""
@@ -437,16 +434,13 @@ class Archiving:
                 return
             # PostgreSQL keeps this much in any case, so nothing is lost yet.
             wanted = KEPT
-        if wanted != self._kept:
-            self._set_wal_keep_size(wanted)
+        self._set_wal_keep_size(wanted)
 
     def _set_wal_keep_size(self, wanted: int) -> None:
         # Each running upload calls this from its own thread. After a failure, the next poll tries again.
         with self._keeping, suppress(OSError):
-            if wanted == self._kept:
-                return
-            put(self._settings.run / FILE, keep_line(wanted, self._parameters()))
-            self._server.reload()
+            if self._retention.keep(wanted):
+                self._server.reload()
             self._kept = wanted
 
     def _give_up(self) -> None:
@@ -463,6 +457,9 @@ class Archiving:
         self.is_lost, self._backing_up = self.term is not None, 0
         if self._kept > KEPT:
             self._set_wal_keep_size(KEPT)
+            with suppress(OSError), self._voter.locked():
+                if self._retention.override_alter_system():
+                    self._server.reload()
             # A checkpoint removes the old WAL.
             with suppress(psycopg2.Error):
                 self._server.query("CHECKPOINT")

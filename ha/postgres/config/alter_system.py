@@ -6,7 +6,7 @@ the last table content it saw in a state file inside PGDATA, so that a clone get
 
 The kube-flask setting `postgres.parameters` (the "declared" parameters) overrides ALTER SYSTEM. The declared value is
 written as a second line in postgresql.auto.conf: PostgreSQL uses the last line, and the next ALTER SYSTEM of that
-parameter removes both.
+parameter removes both. The wal_keep_size that a backlog of unarchived WAL needs overrides it in the same way.
 
 "Limits" are the parameters, such as max_connections, that must not be lower on a standby than on its primary.
 """
@@ -30,6 +30,7 @@ from ha.base.atomic_file import put
 from ha.base.process import run
 from ha.base.settings import Settings
 from ha.postgres.config.undo_parameters import Undone, changed, failing_changes, guesses, reverted
+from ha.postgres.config.wal_keep_size import for_backlog
 from ha.postgres.data_directory import read_control
 from ha.postgres.version import active, program
 
@@ -111,7 +112,7 @@ def altered_settings(pgdata: Path) -> dict[str, str]:
     found: dict[str, str] = {}
     for name, value in _auto_conf(pgdata):
         if name not in AGENT_PARAMETERS:
-            # A second line for the same parameter is the override from `postgres.parameters`.
+            # A second line for the same parameter is the agent's override.
             found.setdefault(name, value)
     return found
 
@@ -249,6 +250,8 @@ class AlterSystem:
         """The settings used for the last start. They are cleared once PostgreSQL has answered a query."""
         self._publishing = threading.Lock()
         self._declared: Values = {}
+        self.wal_backlog_bytes = 0
+        """How much WAL PostgreSQL must keep because it is not archived yet, or 0 if the default suffices."""
 
     def begin(self) -> None:
         """Write an empty state file into a newly created data directory."""
@@ -264,7 +267,7 @@ class AlterSystem:
         if state is None:
             self._persist(SyncState({}, now))
             now = OLD_DEFAULTS | now
-            set_altered(self._pgdata, now, self._declared)
+            self._write(now)
         elif refused and (now != state.ran or self._guessed):
             now = self._undo(state, now)
         else:
@@ -297,7 +300,7 @@ class AlterSystem:
         undone = [
             Undone(name, wanted.get(name), after.get(name), why, time.time()) for name, why in failing.items()
         ]
-        set_altered(self._pgdata, after, self._declared)
+        self._write(after)
         self._persist(replace(state, undone=(*earlier, *undone)))
         return after
 
@@ -315,25 +318,30 @@ class AlterSystem:
 
     @property
     def has_overrides(self) -> bool:
-        """Whether postgresql.auto.conf has exactly the override lines that the declared parameters call for."""
-        return sorted(self._lines()) == sorted(
-            _with_overrides(altered_settings(self._pgdata), self._declared)
-        )
+        """Whether postgresql.auto.conf has exactly the override lines that are called for."""
+        altered = altered_settings(self._pgdata)
+        return sorted(self._lines()) == sorted(_with_overrides(altered, self._overrides(altered)))
+
+    def _overrides(self, altered: Values) -> Values:
+        return {**self._declared, **for_backlog(self.wal_backlog_bytes, {**altered, **self._declared})}
+
+    def _write(self, altered: Values) -> None:
+        set_altered(self._pgdata, altered, self._overrides(altered))
 
     def _lines(self) -> list[tuple[str, str]]:
         return [line for line in _auto_conf(self._pgdata) if line[0] not in AGENT_PARAMETERS]
 
-    def apply_overrides(self, declared: Values) -> bool:
-        """Write the declared parameters as overrides of ALTER SYSTEM, and return whether PostgreSQL must reload."""
-        self._declared = declared
+    def apply_overrides(self, declared: Values | None = None) -> bool:
+        """Write the overrides of ALTER SYSTEM, and return whether PostgreSQL must reload. None keeps `declared`."""
+        self._declared = self._declared if declared is None else declared
         if self.has_overrides:
             return False
         now, altered = self._lines(), altered_settings(self._pgdata)
-        new = [line for line in _with_overrides(altered, declared) if line not in now]
+        new = [line for line in _with_overrides(altered, self._declared) if line not in now]
         overrides = {name: value for name, value in new if altered[name] != value}
         if overrides:
             log.warning("postgres.parameters wins over ALTER SYSTEM: %s", _changes({}, overrides))
-        set_altered(self._pgdata, altered, declared)
+        self._write(altered)
         return True
 
     def came_up(self) -> None:
@@ -363,7 +371,7 @@ class AlterSystem:
         after = merged(now, state.known, incoming)
         if after != now:
             log.info("applied the primary's ALTER SYSTEM changes: %s", _changes(now, after))
-            set_altered(self._pgdata, after, self._declared)
+            self._write(after)
         corrected = changed(state.known, incoming)
         self._reported = tuple(one for one in undone if one.name not in corrected)
         self._persist(replace(state, known=incoming, undone=self._reported))

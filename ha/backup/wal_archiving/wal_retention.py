@@ -1,0 +1,46 @@
+"""Raise wal_keep_size for a backlog of unarchived WAL, above the values of `postgres.parameters` and ALTER SYSTEM."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from ha.backup.wal_archiving.archive_position import KEPT
+from ha.base.atomic_file import put
+from ha.postgres.config.alter_system import AlterSystem
+from ha.postgres.config.wal_keep_size import for_backlog
+from ha.postgres.wal.wal_names import SEGMENT_BYTES
+
+__all__ = ["WalRetention"]
+
+FILE = "wal-kept.conf"
+"""The file in the run folder that sets wal_keep_size. kube-flask.conf includes it."""
+
+
+class WalRetention:
+    """Configures how many segments PostgreSQL keeps. `declared` returns the current `postgres.parameters`."""
+
+    def __init__(
+        self, run: Path, altered: AlterSystem, declared: Callable[[], Mapping[str, str]] = dict
+    ) -> None:
+        self._path, self._altered, self._declared = run / FILE, altered, declared
+        self._written: str | None = None
+
+    def keep(self, count: int) -> bool:
+        """Configure `count` segments, and return whether PostgreSQL must reload. Raises OSError.
+
+        Overriding ALTER SYSTEM needs the vote lock, which an upload must not wait for. `FollowSettings` does that.
+        """
+        backlog = self._altered.wal_backlog_bytes = count * SEGMENT_BYTES if count > KEPT else 0
+        text = "".join(
+            f"{name} = '{value}'\n" for name, value in for_backlog(backlog, self._declared()).items()
+        )
+        if text == self._written:
+            return False
+        put(self._path, text)
+        self._written = text
+        return True
+
+    def override_alter_system(self) -> bool:
+        """Update the override of ALTER SYSTEM now, and return whether PostgreSQL must reload. Needs the vote lock."""
+        return self._altered.apply_overrides()
