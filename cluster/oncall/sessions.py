@@ -18,6 +18,7 @@ from cluster.oncall.plain_text import printable
 from cluster.oncall.pods import Pod, list_pods
 from cluster.oncall.pooler_clients import Pooler, read_poolers
 from cluster.operations.options import add_installation_options
+from cluster.prompt import ask
 from cluster.shell import StepFailed
 
 __all__ = ["main"]
@@ -159,8 +160,7 @@ def _confirm(session: Session) -> None:
     if not sys.stdin.isatty():
         raise StepFailed("nothing was done: confirmation needs a terminal; in a script, add --yes")
     effect = " Its transaction is rolled back." if session.transaction_started else ""
-    print(f"Terminate this session?{effect} [y/N] ", end="", file=sys.stderr, flush=True)
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+    if ask(f"Terminate this session?{effect} [y/N] ", sys.stderr).lower() not in ("y", "yes"):
         raise StepFailed("nothing was done")
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from rich.console import Console
 
+from cluster.prompt import ask
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from cluster.sites import passwords
@@ -252,7 +253,7 @@ def _plan_takeover(
         say(typed(line))
     for line in consequences(site.name, state):
         say(typed(line))
-    if not is_confirmed and _answer(f"Type {site.name} to continue: ") != site.name:
+    if not is_confirmed and ask(f"Type {site.name} to continue: ") != site.name:
         raise StepFailed("nothing was done", "type the site's name in a terminal, or pass --yes")
 
     def mark(shell: Shell) -> str:
@@ -271,10 +272,3 @@ def _other_site(other: Site, target: Site) -> str:
             f"{where} IS ACTIVE AND HEALTHY. `kube-flask site switch --to {target.name}` would lose no write."
         )
     return f"{where} is {'; '.join([describe(state), *state.problems[:1]])}"
-
-
-def _answer(prompt: str) -> str:
-    try:
-        return input(prompt).strip()
-    except EOFError:
-        return ""

@@ -34,6 +34,7 @@ def is_open(connection):
 
 def answer(monkeypatch, readline):
     monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True, readline=readline))
+    monkeypatch.setattr("cluster.prompt.select", SimpleNamespace(select=lambda *waited_for: waited_for))
 
 
 @pytest.mark.parametrize(("typed", "code"), [("y\n", 0), ("\n", 1), ("", 1)])

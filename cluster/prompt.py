@@ -1,0 +1,19 @@
+"""Read an answer from the terminal."""
+
+import select
+import sys
+from typing import TextIO
+
+POLL_S = 0.1
+
+
+def ask(prompt: str, to: TextIO | None = None) -> str:
+    """Print the prompt and return the answer without surrounding space, or "" at the end of the input.
+
+    `input` misses a Ctrl-C that arrives between its prompt and its read. Python runs a signal's handler only between
+    two system calls, so this wait consists of short ones.
+    """
+    print(prompt, end="", file=to, flush=True)
+    while sys.stdin.isatty() and not select.select([sys.stdin], [], [], POLL_S)[0]:
+        pass
+    return sys.stdin.readline().strip()
