@@ -180,11 +180,15 @@ def _create(shell: Shell, settings: Settings, image: str, kind: Path) -> None:
     )
     kubectl, timeout = shell.kubectl(settings.kubectl), f"--timeout={READY_TIMEOUT_S}s"
     shell.run(kubectl.command("wait", "--for=condition=Ready", "nodes", "--all", timeout))
+    proxy = ["--namespace=kube-system", "daemonset/kube-proxy"]
     dns = ["--namespace=kube-system", "deployment/coredns"]
     if settings.workers:
         shell.say("spreading CoreDNS over the nodes")
         shell.run(kubectl.command("patch", *dns, "--patch", json.dumps(SPREAD_DNS)))
-    shell.run(kubectl.command("rollout", "status", *dns, timeout))
+        # Without a CPU request, kube-proxy's rules lag by over 10 s on busy cores. A single node has none to spare.
+        shell.run(kubectl.command("set", "resources", *proxy, "--requests=cpu=50m"))
+    for workload in (proxy, dns):
+        shell.run(kubectl.command("rollout", "status", *workload, timeout))
     addresses = {name: address for name, (_, address) in health.containers(shell, settings).items()}
     addresses_file(settings).write(json.dumps(addresses))
 
