@@ -48,8 +48,8 @@ def show(settings: Settings, console: Console) -> int:
 
 
 def pod_table(shell: Shell, settings: Settings) -> str:
-    """Return the output of `kubectl get pods --output=wide`."""
-    pods = shell.kubectl(settings.namespaced_kubectl).try_run("get", "pods", "--output=wide")
+    """Return the output of `kubectl get pods --output=wide`, without the pods of completed Jobs."""
+    pods = shell.kubectl(settings.namespaced_kubectl).try_run("get", "pods", *any_cluster.POD_TABLE)
     return (pods or "").strip() or "no pods"
 
 

@@ -15,6 +15,7 @@ from cluster.shell import Shell, as_step_failure
 from kube_flask.typed import typed
 
 __all__ = [
+    "POD_TABLE",
     "ha_status",
     "is_sound",
     "is_standby_site",
@@ -30,13 +31,15 @@ __all__ = [
 BAD_SETTINGS = 2
 """The exit code of `ha` if the settings rule a command out. All pods share them, so no other pod need be tried."""
 HA_STATUS_S = 30
+POD_TABLE = ("--field-selector=status.phase!=Succeeded", "--output=wide")
+"""The options of `kubectl get pods`. They leave out the pods of completed Jobs."""
 
 
 def show(installation: Installation, shell: Shell, console: Console) -> int:
     """Print the status. Return 0 if `ha status` succeeds and there is no problem, else 1. Raises StepFailed."""
     kubectl = installation.kubectl(shell, log_output=False)
     with as_step_failure(installation.cluster):
-        pods = kubectl.run("get", "pods", installation.selector(), "--output=wide").strip()
+        pods = kubectl.run("get", "pods", installation.selector(), *POD_TABLE).strip()
     instances = installation.selector(STATEFUL_SET)
     table, healthy = ha_status(kubectl, instances)
     found = problems(installation, shell)
