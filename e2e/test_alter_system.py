@@ -10,6 +10,7 @@ from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, status, wait_new_primary
 from e2e.support.waiting import eventually
+from ha.backup.report import backup_status
 
 pytestmark = pytest.mark.settings
 
@@ -124,7 +125,7 @@ def test_a_low_wal_keep_size_loses_no_wal_while_the_backup_repository_is_down(
         assert first in psql(kubectl, pod, "SELECT name FROM pg_ls_waldir()")
         kubectl("scale", "statefulset/backup", "--replicas=1")
         eventually(kept, lambda seen: seen == ["16MB"], within=DEADLINES.healthy)
-        assert not status(kubectl, pod)["backup"]["broken"]
+        assert not backup_status(status(kubectl, pod)["nodes"])["broken"]
     finally:
         kubectl("scale", "statefulset/backup", "--replicas=1")
         psql(kubectl, pod, "ALTER SYSTEM RESET wal_keep_size", RELOAD)
