@@ -78,10 +78,8 @@ def test_a_stopped_recorder_takes_a_last_sample(here: Here) -> None:
 def test_the_recorder_writes_with_a_given_login(postgres: Postgres, here: Here) -> None:
     other = client.Login("monitor", "unused", "todo", "")
     postgres.query("ALTER ROLE monitor SET synchronous_commit = local")
-    events = recorded(here, lambda events: any(getattr(one, "outcome", "") == "ok" for one in events), other)
-    # On busy cores, a write can miss the recorder's deadline of one second. That says nothing about the login.
-    errors = {one.error for one in events if isinstance(one, Operation) and one.outcome != "ok"}
-    assert errors <= {recorder.DEADLINE, "its recorder ended"}
+    events = recorded(here, lambda events: sum(isinstance(event, Operation) for event in events) > 9, other)
+    assert {event.outcome for event in events[:9] if isinstance(event, Operation)} == {"ok"}, events[:9]
     command = on_node.command("postgres-1", "run", other)
     assert command[-3:] == ["--user=monitor", "--database=todo", "--password-follows"]
     assert "unused" not in " ".join(in_container("node", "container", command))
