@@ -31,7 +31,7 @@ SECRETS = Path("/etc/kube-flask/secrets")
 BOOT = Path("/proc/sys/kernel/random/boot_id")
 """Identifies one boot of one machine. Linux only."""
 TIMEOUT_S = 1.0
-"""Timeout for one write attempt or one sample."""
+"""The default timeout for one write attempt or one sample."""
 DEADLINE = "deadline"
 """The error text of an attempt that timed out."""
 # The role, timeline, LSN, number of streaming connections and epoch of a server.
@@ -62,8 +62,8 @@ INSERT = "INSERT INTO chaos_ledger (value) VALUES (%s) RETURNING current_setting
 class Line:
     """A connection that is reused while it works, and reopened after it is closed."""
 
-    def __init__(self, keywords: dict[str, Any]) -> None:
-        self._keywords = keywords
+    def __init__(self, keywords: dict[str, Any], timeout_s: float = TIMEOUT_S) -> None:
+        self._keywords, self.timeout_s = keywords, timeout_s
         self._conn: connection | None = None
 
     def open(self, deadline: float) -> cursor:
@@ -125,8 +125,8 @@ def sample(line: Line, member: str) -> dict[str, Any]:
     at = time.monotonic()
     event: dict[str, Any] = {"kind": "sample", "member": member, "at": at, "role": "silent", "where": "node"}
     try:
-        cur = line.open(at + TIMEOUT_S)
-        run(cur, at + TIMEOUT_S, STATE)
+        cur = line.open(at + line.timeout_s)
+        run(cur, at + line.timeout_s, STATE)
         event |= zip(STATE_FIELDS, cur.fetchall()[0], strict=True)
     except (psycopg2.Error, TimeoutError) as error:
         line.close()
@@ -136,7 +136,7 @@ def sample(line: Line, member: str) -> dict[str, Any]:
 
 def write(line: Line, value: str) -> dict[str, Any]:
     """Try once to write a value."""
-    deadline, commit_sent = time.monotonic() + TIMEOUT_S, False
+    deadline, commit_sent = time.monotonic() + line.timeout_s, False
     try:
         cur = line.open(deadline)
         run(cur, deadline, "BEGIN")
@@ -171,7 +171,7 @@ def try_to_write(line: Line, name: str, run_name: str, schedule: list[float]) ->
     """Try a write at each of the scheduled times, on a connection that is opened in advance."""
     for due in schedule:
         with contextlib.suppress(psycopg2.Error, TimeoutError):
-            line.open(time.monotonic() + TIMEOUT_S / 2)
+            line.open(time.monotonic() + line.timeout_s / 2)
         value = f"{run_name}-{name}-{due:.3f}"
         time.sleep(max(0.0, due - time.monotonic()))
         sent = time.monotonic()
@@ -212,6 +212,7 @@ def main() -> None:
     parser.add_argument("--run", required=True)
     parser.add_argument("--seconds", type=float, required=True)
     parser.add_argument("--every", type=float, default=0.2)
+    parser.add_argument("--timeout", type=float, default=TIMEOUT_S)
     parser.add_argument("--port", type=int, default=5432)
     parser.add_argument("--secrets", type=Path, default=SECRETS)
     parser.add_argument("--user", default="todo")
@@ -230,12 +231,12 @@ def main() -> None:
     threading.Thread(target=stop_on_stdin_close, args=(stop,), daemon=True).start()
     began = time.monotonic()
     schedule = [began + number * args.every for number in range(math.ceil(args.seconds / args.every))]
-    sampler = Line(server | monitor)
+    sampler = Line(server | monitor, args.timeout)
     jobs = [threading.Thread(target=watch, args=(sampler, args.member, schedule, stop), daemon=True)]
-    # Use enough writers that each has time for a blocked attempt and a reconnect before its next turn.
+    # At the default timeout, each writer has time for a blocked attempt and a reconnect before its next turn.
     writers = math.ceil(2 * TIMEOUT_S / args.every)
     for first in range(writers):
-        line, name = Line(server | writer), f"node-probe@{args.member}"
+        line, name = Line(server | writer, args.timeout), f"node-probe@{args.member}"
         turns = (line, name, args.run, schedule[first::writers])
         jobs.append(threading.Thread(target=try_to_write, args=turns, daemon=True))
     for job in jobs:

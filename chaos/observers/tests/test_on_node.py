@@ -26,6 +26,8 @@ class Here:
     folder: Path
     seconds: float = 60
     every: float = 0.1
+    timeout: float = 60
+    """As long as the recorder runs. On a busy machine a healthy server can miss the default, which is for faults."""
 
     def __call__(self, argv: Sequence[str]) -> list[str]:
         local = [
@@ -33,6 +35,7 @@ class Here:
             f"--secrets={self.folder}",
             f"--seconds={self.seconds}",
             f"--every={self.every}",
+            f"--timeout={self.timeout}",
         ]
         return [sys.executable, *argv[1:], *local]
 
@@ -88,7 +91,8 @@ def test_the_recorder_writes_with_a_given_login(postgres: Postgres, here: Here) 
 def test_blocked_writes_do_not_delay_later_writes(postgres: Postgres, here: Here) -> None:
     postgres.query("ALTER ROLE todo IN DATABASE todo SET synchronous_commit = on")
     try:
-        events = recorded(here, lambda events: sum(isinstance(event, Operation) for event in events) > 3)
+        impatient = Here(here.port, here.folder, timeout=recorder.TIMEOUT_S)
+        events = recorded(impatient, lambda events: sum(isinstance(event, Operation) for event in events) > 3)
     finally:
         postgres.query("ALTER ROLE todo IN DATABASE todo RESET synchronous_commit")
         postgres.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'todo'")
