@@ -24,8 +24,8 @@ INCREASES = {
 }
 """How much the test raises each parameter. All of them must be at least as high on a standby as on the primary."""
 NEXT_SEGMENT = "SELECT pg_logical_emit_message(true, 'test', ''), pg_switch_wal()"
-BACKLOG = 12
-"""The agent raises wal_keep_size once this many segments wait for the archive."""
+BACKLOG = 4
+"""The segments that wait for the archive: more than 16 MB, and less than the default wal_keep_size."""
 REPLAYS = "SELECT wait_event <> 'RecoveryPause' FROM pg_stat_activity WHERE backend_type = 'startup'"
 
 

@@ -301,6 +301,20 @@ def test_every_instance_keeps_exactly_the_unarchived_wal(primary: Primary) -> No
     assert primary.kept == ""
 
 
+@pytest.mark.parametrize(
+    ("waiting", "free_mb", "line"),
+    [(1, 900, ""), (2, 900, "wal_keep_size = '256MB'"), (8, 900, "wal_keep_size = '256MB'"), (2, 90, "")],
+)
+def test_a_small_backlog_raises_a_low_value_unless_the_volume_is_nearly_full(primary, waiting, free_mb, line):
+    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: {"wal_keep_size": "0"})
+    leader = NodeStatus("postgres-2", "primary", primary_in_epoch=Epoch(2), archived=Segment(4, 2).name)
+    primary.answers = {"postgres-2": leader, "postgres-0": None}
+    primary.archiving.run_once()
+    space = {"free_bytes": free_mb << 20, "size_bytes": 1000 << 20}
+    primary.status = replace(primary.status, received=(5 + waiting) * SEGMENT_BYTES, **space)
+    assert primary.kept == line
+
+
 def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary) -> None:
     opened(primary)
     primary.tool.is_away = True

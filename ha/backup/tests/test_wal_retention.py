@@ -17,9 +17,9 @@ class Configuration:
         alter_system.apply_overrides(self.declared)
         self.retention = WalRetention(folder, alter_system, lambda: self.declared)
 
-    def with_backlog(self, count):
+    def with_backlog(self, count, **options):
         """Return the value that PostgreSQL uses, which is the last one that it reads."""
-        self.retention.keep(count)
+        self.retention.keep(count, **options)
         self.retention.override_alter_system()
         text = "".join((self.folder / name).read_text() for name in ("wal-kept.conf", "postgresql.auto.conf"))
         return ["default", *self.declared.values(), *re.findall("wal_keep_size = '(.*)'", text)][-1]
@@ -30,13 +30,13 @@ class Configuration:
     [
         (None, None, "768MB"),
         ("32MB", None, "768MB"),
-        ("2GB", None, "2048MB"),
-        ("1.5 GB", None, "1536MB"),
-        ("900", None, "900MB"),
+        ("2GB", None, "2GB"),
+        ("1.5 GB", None, "1.5 GB"),
+        ("900", None, "900"),
         (None, "32MB", "768MB"),
-        (None, "2GB", "2048MB"),
+        (None, "2GB", "2GB"),
         ("32MB", "2GB", "768MB"),
-        ("2GB", "32MB", "2048MB"),
+        ("2GB", "32MB", "2GB"),
     ],
 )
 def test_the_larger_value_applies_during_a_backlog_and_the_users_afterwards(
@@ -48,10 +48,24 @@ def test_the_larger_value_applies_during_a_backlog_and_the_users_afterwards(
     assert files.with_backlog(KEPT) == (declared or altered or "default")
 
 
+@pytest.mark.parametrize(
+    ("declared", "altered", "during"),
+    [
+        (None, None, "default"),
+        ("0", None, "256MB"),
+        (None, "32MB", "256MB"),
+        ("1GB", None, "1GB"),
+        (None, "1GB", "1GB"),
+    ],
+)
+def test_a_small_backlog_raises_only_a_value_below_the_default(tmp_path, declared, altered, during):
+    assert Configuration(tmp_path, declared, altered).with_backlog(KEPT, at_least_default=True) == during
+
+
 def test_a_value_that_is_raised_during_a_backlog_applies_at_once(tmp_path):
     files = Configuration(tmp_path, "32MB", None)
     assert files.with_backlog(48) == "768MB"
     assert not files.retention.keep(48), "an unchanged value needs no reload"
     files.declared["wal_keep_size"] = "2GB"
     assert files.retention.keep(48)
-    assert files.with_backlog(48) == "2048MB"
+    assert files.with_backlog(48) == "2GB"

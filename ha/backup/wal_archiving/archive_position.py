@@ -10,14 +10,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ha.backup.catalog import Stanza
+from ha.postgres.config.wal_keep_size import KEPT
 from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, history_name, segment_of
 from ha.quorum.record import Epoch
 
-__all__ = ["KEPT", "ArchiveTerm", "end_of", "histories", "kept", "must_drop", "segment_at"]
+__all__ = ["KEPT", "ArchiveTerm", "end_of", "histories", "kept", "must_drop", "needs_default", "segment_at"]
 
-KEPT = 16
-"""The number of segments that PostgreSQL keeps by default (wal_keep_size in kube-flask.conf)."""
 AHEAD = 8
 """The most segments that PostgreSQL is expected to write before the agent's next poll. They are kept as a margin."""
 MIN_FREE_PERCENT = 10
@@ -61,6 +60,14 @@ def kept(now: int, waiting: int) -> int:
     if waiting <= 1:
         return KEPT
     return now if now >= waiting + AHEAD else KEPT * (waiting // KEPT + 2)
+
+
+def needs_default(space: DiskSpace | None, waiting: int) -> bool:
+    """Return whether PostgreSQL should keep at least KEPT segments, even if the user has set a lower wal_keep_size.
+
+    `kept` counts on them for a small backlog. In the worst case all of them are extra, so they need free space.
+    """
+    return waiting > 1 and not must_drop(space, 2 * KEPT)
 
 
 def must_drop(space: DiskSpace | None, count: int) -> bool:

@@ -28,6 +28,7 @@ from ha.backup.wal_archiving.archive_position import (
     histories,
     kept,
     must_drop,
+    needs_default,
     segment_at,
 )
 from ha.backup.wal_archiving.lineage_choice import LineageChoice
@@ -164,11 +165,13 @@ class Archiving:
         """Before PostgreSQL starts, have it keep all of its WAL until the agent knows how much of that is archived."""
         numbers = segments(file.name for file in self._wal.glob("*")) if self._settings.backup.on else []
         self._oldest = min(numbers, default=0)
-        self._kept = kept(KEPT, max(numbers, default=0) - self._oldest)
+        waiting = max(numbers, default=0) - self._oldest
+        space = disk_space_of(self._settings.volume) if numbers else None
+        self._kept = kept(KEPT, waiting)
         # On a nearly full volume, PostgreSQL may need the space of its old WAL in order to start.
-        if numbers and must_drop(disk_space_of(self._settings.volume), self._kept):
+        if must_drop(space, self._kept):
             self._oldest, self._kept = 0, KEPT
-        self._retention.keep(self._kept)
+        self._retention.keep(self._kept, at_least_default=needs_default(space, waiting))
 
     def begin_again(self, conflict: str = "") -> None:
         """Choose the lineage again, as a new primary does. With a conflict, a new lineage begins."""
@@ -434,12 +437,12 @@ class Archiving:
                 return
             # PostgreSQL keeps this much in any case, so nothing is lost yet.
             wanted = KEPT
-        self._set_wal_keep_size(wanted)
+        self._set_wal_keep_size(wanted, at_least_default=needs_default(status.disk_space, waiting))
 
-    def _set_wal_keep_size(self, wanted: int) -> None:
+    def _set_wal_keep_size(self, wanted: int, *, at_least_default: bool = False) -> None:
         # Each running upload calls this from its own thread. After a failure, the next poll tries again.
         with self._keeping, suppress(OSError):
-            if self._retention.keep(wanted):
+            if self._retention.keep(wanted, at_least_default=at_least_default):
                 self._server.reload()
             self._kept = wanted
 

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from ha.backup.wal_archiving.archive_position import KEPT
 from ha.base.atomic_file import put
 from ha.postgres.config.alter_system import AlterSystem
-from ha.postgres.config.wal_keep_size import for_backlog
+from ha.postgres.config.wal_keep_size import KEPT, for_backlog
 from ha.postgres.wal.wal_names import SEGMENT_BYTES
 
 __all__ = ["WalRetention"]
@@ -26,12 +25,14 @@ class WalRetention:
         self._path, self._altered, self._declared = run / FILE, altered, declared
         self._written: str | None = None
 
-    def keep(self, count: int) -> bool:
+    def keep(self, count: int, *, at_least_default: bool = False) -> bool:
         """Configure `count` segments, and return whether PostgreSQL must reload. Raises OSError.
 
+        A count of KEPT leaves the user's value in effect, unless that is lower and `at_least_default` is set.
         Overriding ALTER SYSTEM needs the vote lock, which an upload must not wait for. `FollowSettings` does that.
         """
-        backlog = self._altered.wal_backlog_bytes = count * SEGMENT_BYTES if count > KEPT else 0
+        backlog = count * SEGMENT_BYTES if count > KEPT or at_least_default else 0
+        self._altered.wal_backlog_bytes = backlog
         text = "".join(
             f"{name} = '{value}'\n" for name, value in for_backlog(backlog, self._declared()).items()
         )

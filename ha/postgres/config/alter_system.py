@@ -251,7 +251,7 @@ class AlterSystem:
         self._publishing = threading.Lock()
         self._declared: Values = {}
         self.wal_backlog_bytes = 0
-        """How much WAL PostgreSQL must keep because it is not archived yet, or 0 if the default suffices."""
+        """How much WAL PostgreSQL must keep because it is not archived yet, or 0 if the archive keeps up."""
 
     def begin(self) -> None:
         """Write an empty state file into a newly created data directory."""
