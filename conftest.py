@@ -48,8 +48,8 @@ FEATURES_OF_FOLDERS = {
 }
 """A unit test lies beside its code, so it gets the feature marks of the nearest folder. e2e/ marks each module."""
 
-# A failed assertion in these helpers then shows its values, as one in a test does.
-pytest.register_assert_rewrite("e2e.support", "e2e.clients")
+# A failed assertion in the end-to-end tests' helpers then shows its values, as one in a test does.
+pytest.register_assert_rewrite("e2e")
 
 # Imports and test collection create about a million long-lived objects, and rescanning them costs each pytest process 3
 # s. So the garbage collector is off until collection ends, and those objects are then frozen.
