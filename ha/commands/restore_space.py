@@ -31,7 +31,8 @@ def size_for(needed: int, nodes: Nodes) -> int:
         growth = node.get("growth")
         if not growth or growth["obstacle"] or growth["bytes"] >= growth["max_bytes"]:
             return 0
-        used = growth["bytes"] - node["free_bytes"]
+        # The report on the claim is from the last poll, so the file system may have grown since.
+        used = max(growth["bytes"], node.get("size_bytes") or 0) - node["free_bytes"]
         if used + needed > growth["max_bytes"]:
             return 0
         sizes.append(min(-(-int(used + SPARE * needed) // GB) * GB, growth["max_bytes"]))

@@ -23,6 +23,8 @@ def node(free: int = 40, ceiling: int = 400, obstacle: str = "") -> dict[str, An
         ([node(), node(30), node(90)], 145),
         ([node(ceiling=125)], 125),
         ([node(60)], 115),
+        pytest.param([node() | {"size_bytes": 98 * GB}], 135, id="a file system with overhead"),
+        pytest.param([node() | {"size_bytes": 150 * GB}], 185, id="grown since the last poll"),
         ([node(60, ceiling=100)], 0),
         ([node(75)], 0),
         ([node(ceiling=119)], 0),
