@@ -89,6 +89,8 @@ class Folder:
     def __init__(self, root: Path) -> None:
         self.growth: Callable[[], object] = lambda: None
         """Returns the report on the volume's automatic growth."""
+        self.on_full: Callable[[], None] = lambda: None
+        """Is called when a request has failed because the volume is full."""
         self._root = root
         self._parts = root / PARTS
         # Uploads that were in progress before a restart cannot be completed.
@@ -244,8 +246,7 @@ class Handler(BaseHTTPRequestHandler):
         except OSError as error:
             if isinstance(error, ConnectionError | TimeoutError | ssl.SSLError):
                 raise
-            log.error("%s %s: %s", self.command, self.path, error)
-            if is_disk_full_error(error):
+            if self._report_failure(error) == STORE_FULL:
                 # Avoid a 5xx status: pgBackRest would retry for minutes, and then report only the status code.
                 return self._respond(413, f"<Error><Code>{STORE_FULL}</Code></Error>")
             self._respond(
@@ -253,6 +254,14 @@ class Handler(BaseHTTPRequestHandler):
             )
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _serve
+
+    def _report_failure(self, error: BaseException) -> str:
+        """Log a failed request, report a full volume, and return the S3 error code."""
+        log.error("%s %s: %s", self.command, self.path, error)
+        if isinstance(error, OSError) and is_disk_full_error(error):
+            self.folder.on_full()
+            return STORE_FULL
+        return "InternalError"
 
     def _do(self) -> None:
         url = urlsplit(self.path)
@@ -310,9 +319,7 @@ class Handler(BaseHTTPRequestHandler):
             while not wait([joined], KEEPALIVE_S).done:
                 self._chunk(" ")
         if error := joined.exception():
-            log.error("%s %s: %s", self.command, self.path, error)
-            is_full = isinstance(error, OSError) and is_disk_full_error(error)
-            result = _xml("Error", Code=STORE_FULL if is_full else "InternalError")
+            result = _xml("Error", Code=self._report_failure(error))
         self._chunk(result)
         self._chunk("")
 

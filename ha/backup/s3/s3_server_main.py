@@ -34,7 +34,7 @@ def main(settings: Settings) -> int:
     PeriodicTask("certificate", 5.0, shown.check).start()
     PeriodicTask("uploads", 60.0, objects.drop_idle_uploads).start()
     grower = Grower(f"store-{settings.me}", settings.volume, _growth_policy, KubernetesApi())
-    objects.growth = lambda: grower.report
+    objects.growth, objects.on_full = lambda: grower.report, grower.note_full
     PeriodicTask("growth", POLL_S, grower.run_once).start()
     threading.Thread(target=server.serve_forever, name="store", daemon=True).start()
     log.info("keeping backups in %s", folder)

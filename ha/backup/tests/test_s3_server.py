@@ -69,12 +69,17 @@ class Client:
 
 
 @pytest.fixture(scope="module")
-def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Folder:
+    return Folder(tmp_path_factory.mktemp("data"))
+
+
+@pytest.fixture(scope="module")
+def port(tmp_path_factory: pytest.TempPathFactory, folder: Folder) -> Iterator[int]:
     root = tmp_path_factory.mktemp("store")
     (root / "run").mkdir()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*certificate_reload.ensure(root / "run", "store"))
-    server = Server(0, Folder(root / "data"), KEYS, lambda: context, host="127.0.0.1")
+    server = Server(0, folder, KEYS, lambda: context, host="127.0.0.1")
     threading.Thread(target=server.serve_forever, daemon=True).start()
     yield server.server_port
     server.shutdown()
@@ -190,15 +195,19 @@ def test_a_body_that_was_altered_in_transit_is_refused(client: Client) -> None:
     assert client.ask("GET", "/backup/torn")[0] == 404
 
 
-def test_a_full_volume_is_reported_at_once(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_volume_is_reported_at_once(
+    client: Client, folder: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """After a 500, pgBackRest would retry for three minutes."""
 
     def keep(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
+    reported = threading.Event()
     monkeypatch.setattr(Folder, "keep", keep)
+    monkeypatch.setattr(folder, "on_full", reported.set)
     status, said = client.ask("PUT", "/backup/segment", b"x" * 3_000_000)
-    assert (status, STORE_FULL.encode() in said) == (413, True)
+    assert (status, STORE_FULL.encode() in said, reported.is_set()) == (413, True, True)
     monkeypatch.undo()
     assert client.ask("PUT", "/backup/segment", b"x")[0] == 200
 

@@ -55,6 +55,7 @@ class Grower:
         self._resizing_since: float | None = None
         self._scanned, self._scan_at = 0, 0.0
         self._for_restore = 0, 0.0
+        self._full_at_size = 0
         self._refusal, self._dry_run_at = "", 0.0
         self._report: Report | None = None
 
@@ -66,6 +67,11 @@ class Grower:
     def report(self) -> Report | None:
         """The result of the last poll, or None while growth is off."""
         return self._report if self.is_on() else None
+
+    def note_full(self) -> None:
+        """Have the next poll count the volume as full. A failed upload frees its space before a poll can see it."""
+        with suppress(OSError):
+            self._full_at_size = disk_space_of(self._folder).size
 
     def request(self, size: int) -> None:
         """Have the next poll enlarge the claim to at least `size` for a restore."""
@@ -81,8 +87,10 @@ class Grower:
         policy, report = self._policy(), self._report
         if not policy or not report or report["obstacle"] or report["bytes"] >= policy.max_bytes:
             return False
-        if (missing := free - disk_space_of(self._folder).free) > 0:
-            self.request(report["bytes"] + max(missing, policy.min_step_bytes))
+        space = disk_space_of(self._folder)
+        if (missing := free - space.free) > 0:
+            # The file system may have grown since the poll that made the report.
+            self.request(max(report["bytes"], space.size) + max(missing, policy.min_step_bytes))
         return True
 
     def expect_data(self, size: int) -> None:
@@ -126,6 +134,9 @@ class Grower:
                 self._scanned = self._data_size()
                 self._scan_at = began + SCAN_PART * (time.monotonic() - began)
             counted = min(counted, self._scanned + policy.wal_bytes)
+        full_at_size, self._full_at_size = self._full_at_size, 0
+        if full_at_size == space.size:
+            counted = space.size
         self._above_since, above_s = _held(self._above_since, holds=is_above_threshold(counted, space.size))
         return Usage(space.size, counted, above_s)
 

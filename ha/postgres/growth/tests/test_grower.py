@@ -93,6 +93,22 @@ def test_the_wait_begins_again_after_a_peak(world: World) -> None:
         assert world.run(seconds) == "100Gi"
 
 
+def test_a_failed_upload_counts_as_a_full_volume_once(world: World) -> None:
+    world.grower.note_full()
+    assert world.run(10) == "150Gi"
+    world.claims[OWN] = item("100Gi", "100Gi")
+    assert world.run(600) == "100Gi"
+
+
+def test_a_failed_upload_from_before_a_resize_causes_no_step(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.grower.note_full()
+    world.claims[OWN] = item("150Gi", "150Gi")
+    monkeypatch.setattr(grower, "disk_space_of", lambda _: DiskSpace(90 * GB, 150 * GB))
+    assert world.run(600) == "150Gi"
+
+
 def test_a_pending_resize_causes_one_event_and_later_a_warning(world: World) -> None:
     world.used = world.data = 90
     assert (world.run(500), report.warnings(world.reports)) == ("150Gi", [])
