@@ -328,6 +328,25 @@ def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary)
 
 
 @pytest.mark.parametrize(
+    ("declared", "free_mb_before", "is_dropped"),
+    [("32MB", 900, True), ("256MB", 900, False), pytest.param("32MB", 90, False, id="never raised")],
+)
+def test_a_backlog_that_a_low_value_does_not_keep_is_dropped_at_once(
+    primary, caplog, declared, free_mb_before, is_dropped
+):
+    values = {"wal_keep_size": declared}
+    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: values)
+    opened(primary)
+    primary.tool.is_away = True
+    space = {"free_bytes": free_mb_before << 20, "size_bytes": 1000 << 20}
+    primary.status = replace(primary.status, lsn=17 * SEGMENT_BYTES, **space)
+    assert primary.kept == ("wal_keep_size = '512MB'" if free_mb_before == 900 else "")
+    primary.status = replace(primary.status, free_bytes=90 << 20)
+    assert primary.kept == ""
+    assert primary.archiving.broken == ("dropping WAL" in caplog.text) == is_dropped
+
+
+@pytest.mark.parametrize(
     ("free_gb", "size_gb", "present", "kept_mb", "broken"),
     [
         pytest.param(95, 1000, 1000, 16384, False, id="much space in bytes"),

@@ -432,10 +432,10 @@ class Archiving:
         waiting = self._waiting(self._oldest or self._seen)
         wanted = kept(self._kept, waiting)
         if wanted > KEPT and not pushing and must_drop(status.disk_space, wanted):
-            if waiting >= KEPT:
+            if waiting >= KEPT or (self._kept > KEPT and not self._retention.is_kept_anyway(waiting)):
                 self._give_up()
                 return
-            # PostgreSQL keeps this much in any case, so nothing is lost yet.
+            # The user's wal_keep_size applies, and nothing is lost yet.
             wanted = KEPT
         self._set_wal_keep_size(wanted, at_least_default=needs_default(status.disk_space, waiting))
 

@@ -42,6 +42,10 @@ class WalRetention:
         self._written = text
         return True
 
+    def is_kept_anyway(self, count: int) -> bool:
+        """Return whether the user's wal_keep_size, or the default, keeps `count` segments."""
+        return not for_backlog(count * SEGMENT_BYTES, {**self._altered.values, **self._declared()})
+
     def override_alter_system(self) -> bool:
         """Update the override of ALTER SYSTEM now, and return whether PostgreSQL must reload. Needs the vote lock."""
         return self._altered.apply_overrides()

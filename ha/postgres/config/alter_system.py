@@ -317,6 +317,11 @@ class AlterSystem:
         return self._reported
 
     @property
+    def values(self) -> Values:
+        """The parameters that are set with ALTER SYSTEM, without the overrides."""
+        return altered_settings(self._pgdata)
+
+    @property
     def has_overrides(self) -> bool:
         """Whether postgresql.auto.conf has exactly the override lines that are called for."""
         altered = altered_settings(self._pgdata)
