@@ -46,8 +46,14 @@ runpy.run_module("synth", run_name="__main__")
 """
 DECIDED_S = 2 * POLL_S + WAIT_S
 """An agent that is going to act has done so after this time."""
-SIZES = ("896Mi", "1344Mi", "2Gi", "2176Mi")
-"""The initial size, and the sizes after each step. The last is the ceiling."""
+SIZES = ("1088Mi", "1664Mi", "2496Mi", "2560Mi")
+"""The initial size, and the sizes after each step. The last is the ceiling.
+
+The reserve file (48 MB) and the switchover threshold (128 MB) cannot be scaled down. They must fit into the last 30 %
+of the first size, with the 110 MB that the load writes during two polls and a resize.
+"""
+RESTORE_SIZES = ("896Mi", "1344Mi", "2Gi")
+"""The same for the test of restores, which has no standby to switch over to."""
 SETS = (
     "databases.shop=",
     f"storage.class_name={NAMESPACE}",
@@ -67,7 +73,7 @@ INSERT = (
 )
 ROWS_PER_MB = 128
 """Each row takes a page of its own, so the table grows much faster than the WAL, which costs little CPU."""
-FIRST_MB, WRITES, WRITE_ROWS = 400, 430, 320
+FIRST_MB, WRITES, WRITE_ROWS = 550, 480, 320
 """The data before the load, and the load: 2.5 MB twice a second, until the last size is over 70 % full."""
 VOTERS = [f"data-postgres-{n}" for n in range(3)]
 METRICS = """
@@ -196,16 +202,16 @@ def check_rights(db: Growing) -> None:
     data, store = VOTERS[0], "store-backup-0"
     assert why_denied(db, "postgres", data, {}, SIZES[-1]) == why_denied(db, "backup", store, {}, "1Gi") == ""
     for change, size in (
-        ({}, "2177Mi"),
+        ({}, "2561Mi"),
         ({}, SIZES[0]),
-        ({"metadata": {"labels": {"a": "b"}}}, "1Gi"),
-        ({"metadata": {"annotations": {"a": "b"}}}, "1Gi"),
-        ({"metadata": {"finalizers": None}}, "1Gi"),
+        ({"metadata": {"labels": {"a": "b"}}}, "2Gi"),
+        ({"metadata": {"annotations": {"a": "b"}}}, "2Gi"),
+        ({"metadata": {"finalizers": None}}, "2Gi"),
         (
             {"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "a", "uid": "b"}]}},
-            "1Gi",
+            "2Gi",
         ),
-        ({"spec": {"volumeAttributesClassName": "fast"}}, "1Gi"),
+        ({"spec": {"volumeAttributesClassName": "fast"}}, "2Gi"),
     ):
         assert f"up to storage.max_size ({SIZES[-1]})" in why_denied(db, "postgres", data, change, size), (
             change
@@ -274,7 +280,7 @@ def check_no_drift(db: Growing) -> None:
 
 def check_stuck_resize(db: Growing, driver: TmpfsClass) -> str:
     """Raise the ceiling while the driver is stuck. Return the size after it has resumed."""
-    driver.is_stuck, size = True, "3264Mi"
+    driver.is_stuck, size = True, "3840Mi"
     db.apply("storage.max_size=8Gi")
     db.await_warning(f"still waits for its resize to {size}")
     assert db.sizes() == dict.fromkeys(VOTERS, (size, SIZES[-1]))
@@ -331,12 +337,13 @@ def test_restores_get_space_and_the_setting_can_be_lowered_and_removed(db: Growi
         )
 
     # The files of a tmpfs volume count as the container's memory.
-    single = "postgres.nodes=1", "backup.size=512Mi", "postgres.resources.memory_limit=6Gi"
+    memory = "postgres.resources.memory_limit=6Gi"
+    single = "postgres.nodes=1", f"storage.size={RESTORE_SIZES[0]}", "backup.size=512Mi", memory
     patch(db.kubectl, "storageclass", NAMESPACE, {"allowVolumeExpansion": True})
     db.apply(*single, "storage.max_size=4Gi")
     db.healthy_primary()
     eventually(lambda: db.as_client(TABLE), lambda _: True, within=DEADLINES.healthy)
-    for mb, size in ((600, SIZES[1]), (300, SIZES[2])):
+    for mb, size in ((600, RESTORE_SIZES[1]), (300, RESTORE_SIZES[2])):
         db.add_data(mb)
         eventually(
             db.sizes, lambda seen, size=size: seen[VOTERS[0]] == (size, size), within=DEADLINES.healthy
@@ -351,7 +358,7 @@ def test_restores_get_space_and_the_setting_can_be_lowered_and_removed(db: Growi
     assert restore.returncode == 0, output
     assert re.search("The volumes first grow to 3Gi.*enlarging.*stopping", output, re.S), output
     await_rows()
-    assert db.steps(VOTERS[0]) == [*SIZES[1:3], "3Gi"]
+    assert db.steps(VOTERS[0]) == [*RESTORE_SIZES[1:3], "3Gi"]
 
     # A new volume is smaller than the backup.
     status = eventually(
@@ -364,7 +371,7 @@ def test_restores_get_space_and_the_setting_can_be_lowered_and_removed(db: Growi
     db.apply(*restored, "storage.max_size=4Gi")
     await_rows()
     sizes, pods = db.sizes(), db.instance_pods()
-    assert number(SIZES[1]) < number(sizes[VOTERS[0]][1]) < number(SIZES[2])
+    assert number(RESTORE_SIZES[1]) < number(sizes[VOTERS[0]][1]) < number(RESTORE_SIZES[2])
 
     db.apply(*restored, "storage.max_size=1Gi")
     db.await_warning("but a replacement would get at most 1Gi", times=1)
