@@ -58,6 +58,8 @@ SETS = (
     "databases.shop=",
     f"storage.class_name={NAMESPACE}",
     f"storage.size={SIZES[0]}",
+    # The files of a tmpfs volume count as the container's memory.
+    "postgres.resources.memory_limit=6Gi",
     "backup.kind=volume",
     "backup.size=32Mi",
     "backup.max_size=1Gi",
@@ -336,9 +338,7 @@ def test_restores_get_space_and_the_setting_can_be_lowered_and_removed(db: Growi
             lambda: db.as_client(count), lambda seen: seen == str(900 * ROWS_PER_MB), within=DEADLINES.healthy
         )
 
-    # The files of a tmpfs volume count as the container's memory.
-    memory = "postgres.resources.memory_limit=6Gi"
-    single = "postgres.nodes=1", f"storage.size={RESTORE_SIZES[0]}", "backup.size=512Mi", memory
+    single = "postgres.nodes=1", f"storage.size={RESTORE_SIZES[0]}", "backup.size=512Mi"
     patch(db.kubectl, "storageclass", NAMESPACE, {"allowVolumeExpansion": True})
     db.apply(*single, "storage.max_size=4Gi")
     db.healthy_primary()
