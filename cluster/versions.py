@@ -11,7 +11,7 @@ KUBERNETES = "1.37.2"
 KUBERNETES_PREBUILT = "1.34.3"
 """Kubernetes version of the node image that is made from conda-forge's binaries."""
 
-GO = "1.26.8"
+GO = "1.27.5"
 """The Go version in the go.mod files under `cluster/go`."""
 
 ETCD_TAG = "3.7.0-0"

@@ -5,13 +5,10 @@ set -euo pipefail
 stamp=.make/python
 
 fail() { echo "$1" >&2; exit 1; }
-has_python() { python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
+has_python() { python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null; }
 
 install_packages() {
-  if ! has_python && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-    { apt-get update -q && apt-get install -qy python3-venv; } || true
-  fi
-  has_python || fail "python3 must be version 3.11 or newer and have the venv module (Debian: python3-venv)"
+  has_python || fail "python3 must be version 3.15 or newer and have the venv module; see https://www.python.org/downloads/"
   echo "installing Python packages into .venv, about 90 s the first time"
   rm -f $stamp
   python3 -m venv --clear .venv

@@ -53,6 +53,9 @@ jobs:
         with:
           persist-credentials: false
           fetch-depth: 0
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version: "3.15"
       - name: Check out the release, and verify that its tag matches the version
         env:
           TAG: ${{ needs.choose.outputs.tag }}

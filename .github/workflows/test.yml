@@ -16,7 +16,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       # IMAGES is not set: GitHub's runners can reach a registry, so the node and base images are pulled.
       - run: make test
       - if: failure()

@@ -160,7 +160,7 @@ def test_an_older_go_downloads_the_toolchain_as_a_module(
     folder = go(tmp_path, monkeypatch, "1.19.8")
     assert gobuild.toolchain(Shell(tmp_path / "log")) == folder / "bin" / "go"
     assert (
-        "mod download -json golang.org/toolchain@v0.0.1-go1.26.8.linux-amd64"
+        "mod download -json golang.org/toolchain@v0.0.1-go1.27.5.linux-amd64"
         in (tmp_path / "log").read_text()
     )
     assert (folder / "pkg/tool/linux_amd64/link").stat().st_mode & 0o111

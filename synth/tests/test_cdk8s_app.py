@@ -32,10 +32,8 @@ def clone(tmp_path):
         shutil.copy(ROOT / name, tmp_path / name)
     for name, text in PREVIOUS.items():
         (tmp_path / "dist" / name).write_text(text)
-    # The fake apt-get keeps a test that runs as root from installing anything.
-    for name, text in (("python3", FAKE_PYTHON), ("apt-get", "#!/bin/sh\nexit 1\n")):
-        (tmp_path / "bin" / name).write_text(text)
-        (tmp_path / "bin" / name).chmod(0o755)
+    (tmp_path / "bin/python3").write_text(FAKE_PYTHON)
+    (tmp_path / "bin/python3").chmod(0o755)
     return tmp_path
 
 
@@ -90,7 +88,7 @@ def test_another_output_folder_leaves_dist_alone(clone):
 @pytest.mark.parametrize(
     ("environ", "message"),
     [
-        ({"VERSION_CHECK_EXIT": "1"}, "python3 must be version 3.11 or newer"),
+        ({"VERSION_CHECK_EXIT": "1"}, "python3 must be version 3.15 or newer"),
         ({"PIP_EXIT": "1"}, "pip could not install"),
         ({}, "my.yaml: postgres.node is not a setting"),
     ],

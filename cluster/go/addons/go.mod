@@ -1,7 +1,7 @@
 // CoreDNS and local-path-provisioner share one module so that client-go is compiled only once.
 module kube-flask/addons
 
-go 1.26.8
+go 1.27.5
 
 require github.com/coredns/coredns v1.14.6
 

@@ -1,6 +1,6 @@
 module kube-flask/etcd
 
-go 1.26.8
+go 1.27.5
 
 tool go.etcd.io/etcd/server/v3
 

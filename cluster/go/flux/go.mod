@@ -1,7 +1,7 @@
 // Flux for e2e/test_flux.py. Update it with `go get` and `go list -mod=mod -deps tool`, which needs no test dependencies.
 module kube-flask/flux
 
-go 1.27.3
+go 1.27.5
 
 tool (
 	github.com/fluxcd/helm-controller

@@ -1,6 +1,6 @@
 module kube-flask/kind
 
-go 1.26.8
+go 1.27.5
 
 tool sigs.k8s.io/kind
 

@@ -1,3 +1,3 @@
 module kube-flask/podnet
 
-go 1.26
+go 1.27.5
