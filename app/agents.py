@@ -17,7 +17,7 @@ from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from app.addresses import Addresses
 from app.settings import Agent
@@ -25,8 +25,6 @@ from app.tls import PLAIN, Tls
 
 __all__ = ["AgentAnswers", "Agents"]
 
-Key = TypeVar("Key")
-Value = TypeVar("Value")
 Query = tuple[Agent, str, str]
 """The agent, the URL path, and the IP address to connect to."""
 PERIOD_S = 1.0
@@ -117,7 +115,7 @@ class Agents:
         )
 
 
-def _in_parallel(tasks: Mapping[Key, Callable[[], Value]], within_s: float) -> dict[Key, Value]:
+def _in_parallel[Key, Value](tasks: Mapping[Key, Callable[[], Value]], within_s: float) -> dict[Key, Value]:
     """Run each task in its own thread, and return the results of those that finish within `within_s`."""
     results: dict[Key, Value] = {}
 

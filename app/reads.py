@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from flask import Flask, current_app, g
 from sqlalchemy import Connection, Engine
@@ -19,7 +19,6 @@ from app.seen import WalPosition, position
 
 __all__ = ["Standbys", "init_app", "read"]
 
-Result = TypeVar("Result")
 ANSWER_S = 0.5
 """Timeout for a read on a standby. After it, the primary serves the read."""
 BACKOFF_S = 1.0
@@ -34,7 +33,9 @@ class Standbys:
         self._skip_until = 0.0
         self._lock = threading.Lock()
 
-    def read(self, seen: WalPosition, work: Callable[[Session], Result]) -> tuple[Result, WalPosition] | None:
+    def read[Result](
+        self, seen: WalPosition, work: Callable[[Session], Result]
+    ) -> tuple[Result, WalPosition] | None:
         """Run `work` on a standby and return its result and WAL position, or None if the standby is behind or down."""
         if time.monotonic() < self._skip_until:
             return None
@@ -49,7 +50,7 @@ class Standbys:
                 self._skip_until = time.monotonic() + BACKOFF_S
             return None
 
-    def _read_if_current(
+    def _read_if_current[Result](
         self, connection: Connection, seen: WalPosition, work: Callable[[Session], Result]
     ) -> tuple[Result, WalPosition] | None:
         # A connection stays with one standby, whose WAL position only advances. If the position cached on the
@@ -75,7 +76,7 @@ def init_app(app: Flask, engine: Engine | None, *, stale: bool) -> None:
     app.extensions["standbys"] = Standbys(engine, stale=stale) if engine else None
 
 
-def read(work: Callable[[Session], Result]) -> Result:
+def read[Result](work: Callable[[Session], Result]) -> Result:
     """Run a read for this request. Raises SQLAlchemyError at the request's deadline.
 
     A client without a recorded position reads from the primary, because it may have learned of a write in another way.

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from flask import Flask, current_app, g, has_request_context, request
 from sqlalchemy import Connection, Engine, bindparam, delete, select, text, update
@@ -32,7 +32,6 @@ from app.request_queue import Queue, pause_s
 
 __all__ = ["Reused", "init_app", "is_transient", "once", "run"]
 
-Result = TypeVar("Result")
 PRUNE_EVERY, PRUNE_LIMIT = 50, 100
 """On average one write in 50 deletes up to 100 expired outcomes, so they are deleted faster than they are added."""
 TRANSIENT = ("57P01", "57P02", "57P03", "53300", *db.STANDBY_ERRORS)
@@ -80,7 +79,7 @@ def init_app(app: Flask, deadline_s: float, slots: int, capacity: int, retention
         g.waits = deadline_s > 0
 
 
-def run(work: Callable[[Session], Result], *, writes: bool = False) -> Result:
+def run[Result](work: Callable[[Session], Result], *, writes: bool = False) -> Result:
     """Run `work` in a transaction on the primary, and retry while there is no primary.
 
     Raises SQLAlchemyError at the deadline, or at once if too many requests are already waiting.
@@ -115,7 +114,7 @@ def _has_client_left() -> bool:
         return isinstance(error, ConnectionError)
 
 
-def _retry(turn: _Turn, work: Callable[[Session], Result], *, writes: bool) -> Result:
+def _retry[Result](turn: _Turn, work: Callable[[Session], Result], *, writes: bool) -> Result:
     """Run `work` until it succeeds or the deadline passes."""
     queue: Queue = current_app.extensions["queue"]
     for tries in itertools.count():
@@ -145,7 +144,7 @@ def _attempt_s(taken_s: float, left_s: float) -> float:
     return max(ATTEMPT_S, min(ATTEMPT_S + taken_s, left_s - ATTEMPT_S))
 
 
-def _try(work: Callable[[Session], Result], timeout_s: float, *, writes: bool) -> Result:
+def _try[Result](work: Callable[[Session], Result], timeout_s: float, *, writes: bool) -> Result:
     engine: Engine = current_app.extensions["db"].kw["bind"]
     with engine.connect() as connection, _deadline(connection, timeout_s):
         with db.committed(connection) as session:

@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar, get_args
+from typing import get_args
 
 from chaos.bench import plan
 from chaos.experiment import LoadKind, names
@@ -27,10 +27,10 @@ RESTORE = "restore"
 GKE_OPTIONS = ("project", "region", "name", "kubectl", "yes", "dry_run")
 LOGIN_OPTIONS = ("user", "database", "secret")
 
-T = TypeVar("T")
 
-
-def _checked(convert: Callable[[str], T], is_valid: Callable[[T], bool], expected: str) -> Callable[[str], T]:
+def _checked[T](
+    convert: Callable[[str], T], is_valid: Callable[[T], bool], expected: str
+) -> Callable[[str], T]:
     """Return an argparse type whose error message says what is expected."""
 
     def parse(text: str) -> T:

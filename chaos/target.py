@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from chaos.events import Present
 from chaos.history import History
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 MARK = "chaos"
 """The prefix of every run ID, and therefore of every value that the clients write."""
 POLL_S = 0.25
-T = TypeVar("T")
 BulkWork = Callable[[threading.Event], object]
 """Runs a bulk load to completion, or until the event is set."""
 
@@ -35,7 +34,7 @@ class RestoreFailed(TargetError):
     """A restore did not reach its recovery target. This fails the run instead of invalidating it."""
 
 
-def wait_until(
+def wait_until[T](
     probe: Callable[[], T], within_s: float, stop: threading.Event | None = None, every_s: float = POLL_S
 ) -> T:
     """Poll until the result is true, the time is up or `stop` is set. Return the last result, even a false one."""
@@ -45,7 +44,7 @@ def wait_until(
     return result
 
 
-def retry_call(
+def retry_call[T](
     call: Callable[[], T],
     on: type[Exception] | tuple[type[Exception], ...],
     within_s: float,

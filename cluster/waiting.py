@@ -3,11 +3,9 @@
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 __all__ = ["WaitTimeout", "attempts", "wait_for"]
-
-T = TypeVar("T")
 
 
 class WaitTimeout(Exception):
@@ -34,7 +32,7 @@ def attempts(timeout_s: float, interval_s: float, stop: threading.Event | None =
             return
 
 
-def wait_for(
+def wait_for[T](
     probe: Callable[[], T],
     *,
     timeout_s: float,

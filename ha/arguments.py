@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import argparse
-from typing import TypeAlias
 
 __all__ = ["INTERNAL", "parser"]
 
-Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
+type Subparsers = argparse._SubParsersAction[argparse.ArgumentParser]
 INTERNAL = {
     "node": "entry point of a PostgreSQL pod: the instance agent",
     "pool": "entry point of a pooler pod: its agent, pgpool and PgBouncer",

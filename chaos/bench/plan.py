@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 OURS, PATRONI = "kube-flask", "Patroni"
 FAULTS: Mapping[str, str] = {
@@ -91,7 +90,6 @@ DIRECT, PGPOOL, POOLED, STOCK, PATRONI_DIRECT = ROUTES = (
     "stock PgBouncer",
     "Patroni, direct",
 )
-T = TypeVar("T")
 
 
 def runs_needed(stage: str, case: str) -> int:
@@ -101,7 +99,7 @@ def runs_needed(stage: str, case: str) -> int:
     return FEW_RUNS if stage in UNJUDGED and case not in (IDLE, DATABASES) else 1
 
 
-def alternating(runs: int, cases: Sequence[str], rivals: Sequence[T]) -> Iterator[tuple[int, str, T]]:
+def alternating[T](runs: int, cases: Sequence[str], rivals: Sequence[T]) -> Iterator[tuple[int, str, T]]:
     """Yield the run number (from 1), the case and the rival of every run, in the order in which to run them.
 
     The rivals run a case directly after each other, and the next round reverses their order, so a change in the

@@ -12,7 +12,6 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import TypeVar
 
 from chaos.checkers.history_index import HistoryIndex
 from chaos.events import Operation, Read, Sample
@@ -34,15 +33,12 @@ class Primary:
     at: float
 
 
-Seen = TypeVar("Seen", Sample, Primary)
-
-
-def _last_until(seen: Sequence[Seen], moment: float) -> Seen | None:
+def _last_until[Seen: (Sample, Primary)](seen: Sequence[Seen], moment: float) -> Seen | None:
     number = bisect_right(seen, moment, key=AT)
     return seen[number - 1] if number else None
 
 
-def _first_from(seen: Sequence[Seen], moment: float) -> Seen | None:
+def _first_from[Seen: (Sample, Primary)](seen: Sequence[Seen], moment: float) -> Seen | None:
     number = bisect_left(seen, moment, key=AT)
     return seen[number] if number < len(seen) else None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.events import Run, dump
 
@@ -40,7 +40,6 @@ CLIENT_WAIT, CLIENT_ERROR = OF_PAIRS = ("client-wait", "client-error")
 """The checkers that apply only to the histories of `chaos pairs`."""
 EXAMPLES = 5
 """The number of examples that a finding shows."""
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -57,7 +56,7 @@ class Finding:
             raise ValueError(f"checker is {self.checker!r}, it must be one of {', '.join(CHECKERS)}")
 
 
-def finding(checker: str, what: str, found: Sequence[T], told: Callable[[T], str] = str) -> list[Finding]:
+def finding[T](checker: str, what: str, found: Sequence[T], told: Callable[[T], str] = str) -> list[Finding]:
     """Return a list with one finding if `found` is not empty, else an empty list.
 
     `told` formats one example. Only the first ones are shown, so put the most informative first.

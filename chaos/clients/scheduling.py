@@ -14,10 +14,8 @@ import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import TypeVar
 
 SWITCH_S = 0.0005
-T = TypeVar("T")
 
 
 def prefer_this_process() -> None:
@@ -50,7 +48,7 @@ def priority_initializer() -> Callable[[], object] | None:
     return None
 
 
-def at_once(calls: Sequence[Callable[[], T]]) -> list[T]:
+def at_once[T](calls: Sequence[Callable[[], T]]) -> list[T]:
     """Run the calls concurrently at the caller's priority. Return their results, or raise the first error in order."""
     with ThreadPoolExecutor(max(1, len(calls)), "at once", priority_initializer()) as threads:
         return [future.result() for future in [threads.submit(call) for call in calls]]

@@ -44,7 +44,7 @@ SET_UP_S = 45.0
 
 def run_pairs(
     target: KindTarget, rounds: Sequence[Round], folder: Path, progress: Progress = SILENT
-) -> Generator[Played, None, None]:
+) -> Generator[Played]:
     """Play the rounds on an entered target, and yield the result of each. Raises TargetError and RunError."""
     wait_ready(target, progress)
     snapshot = target.snapshot()

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from xml.sax.saxutils import quoteattr
 
 from chaos.checkers.gaps import by_workload, silences
@@ -58,7 +58,6 @@ RASTERISE_ABOVE = 2500
 """Above this many dots they are drawn as a bitmap, or the SVG would grow to megabytes."""
 LISTED, LETTERS = 40, 104
 """Limits for the decisions listed below a standalone image: LISTED lines of at most 2 * LETTERS characters."""
-E = TypeVar("E", bound=Event)
 
 
 @dataclass(frozen=True)
@@ -116,7 +115,7 @@ def _at(event: Event) -> float:
     return event.intended if isinstance(event, Operation | Read) else event.at
 
 
-def _since(zero: float, event: E) -> E:
+def _since[E: Event](zero: float, event: E) -> E:
     """Return a copy of an event with its times relative to `zero`."""
     names = ("intended", "sent", "completed") if isinstance(event, Operation | Read) else ("at",)
     times: dict[str, Any] = {name: getattr(event, name) - zero for name in names}

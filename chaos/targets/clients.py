@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TypeVar
 
 import psycopg2
 
@@ -64,7 +63,6 @@ POLL_S = 0.5
 LOGIN_ERRORS = ("does not exist", "password authentication failed")
 """Login errors for a role, database or password that is wrong or was created only a moment ago."""
 LOGIN_ERROR_S = 20.0
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -209,7 +207,7 @@ class Clients:
             return POSTS[kind](kind, rate, todo.host, todo.port)
         raise TargetError(f"kind has no workload {kind!r}; use one of {', '.join(SUMMARIES)}.")
 
-    def _of(self, reader: str, kind: str, wanted: type[T]) -> T:
+    def _of[T](self, reader: str, kind: str, wanted: type[T]) -> T:
         if not isinstance(writer := self._made.get(kind), wanted):
             raise TargetError(f"{reader} reads the writes of {kind}, so list {kind} before it.")
         return writer

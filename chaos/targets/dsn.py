@@ -21,7 +21,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import zip_longest
-from typing import TypeVar
 
 import psycopg2
 from psycopg2.extensions import parse_dsn
@@ -71,7 +70,6 @@ UNCONFIRMED = ("off", "local")
 """Values of synchronous_commit that wait for no standby."""
 SAMPLE_S = 0.5
 Say = Callable[[str], None]
-T = TypeVar("T")
 
 
 def parse(dsn: str, password: str = "") -> tuple[dict[str, Endpoint], Login]:
@@ -228,7 +226,7 @@ def for_endpoint(
     return fitted.slowed(1 / hosts), notes
 
 
-def _renamed(by_gap: Mapping[str, T], served: Mapping[str, str]) -> dict[str, T]:
+def _renamed[T](by_gap: Mapping[str, T], served: Mapping[str, str]) -> dict[str, T]:
     kept: dict[str, T] = {}
     for name, value in by_gap.items():
         gap, dot, workload = name.partition(".")

@@ -63,7 +63,10 @@ def parse(pod: Pod, answer: Mapping[str, Any]) -> list[Pooler]:
             facts.get("limit", 0),
             facts.get("waiting", 0),
             Counter(host for host, _ in facts.get("clients", ())),
-            {(host, port): tuple(client or ("", None)) for host, port, client in facts.get("servers", ())},
+            {
+                (host, port): (client[0], client[1]) if client else ("", None)
+                for host, port, client in facts.get("servers", ())
+            },
         )
         for program, facts in answer.items()
     ]

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any
 
 import psycopg2
 
@@ -18,7 +18,6 @@ from e2e.lifecycle.ledger import PROGRESS, Ledger, Rows, Violation
 from e2e.lifecycle.namespaces import Done
 from e2e.lifecycle.sequences import Shape
 
-T = TypeVar("T")
 POLL_S, COMMAND_AGAIN_S = 0.25, 1.5
 OUTAGE_S = 5.0
 """How long an operation that may need the bucket is left to struggle with an outage, before the outage ends."""
@@ -89,7 +88,7 @@ class World:
             bucket.change(refused="")
             self.outage = ""
 
-    def until(
+    def until[T](
         self, what: str, attempt: Callable[[], T], outage_s: float | None = None, pause_s: float = POLL_S
     ) -> T:
         """Repeat `attempt` while it raises NotYet or psycopg2.Error. Raises Violation at the time limit.

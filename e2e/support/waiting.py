@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Callable
-from typing import TypeVar
 
 import psycopg2
 import requests
@@ -20,10 +19,9 @@ TRANSIENT_ERRORS = (
     TimeoutError,
 )
 """Errors that are expected during a fault. They count as a failed attempt."""
-T = TypeVar("T")
 
 
-def eventually(probe: Callable[[], T], until: Callable[[T], bool], *, within: float) -> T:
+def eventually[T](probe: Callable[[], T], until: Callable[[T], bool], *, within: float) -> T:
     """Call `probe` until its result satisfies `until`, and return that result.
 
     Raises AssertionError with the last result or transient error after `within` seconds. Any other error

@@ -6,14 +6,11 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from typing import Generic, TypeVar
 
 __all__ = ["OnDemand"]
 
-T = TypeVar("T")
 
-
-class OnDemand(Generic[T]):
+class OnDemand[T]:
     """Runs at most one check at a time, so a hung server gets one pending login however many requests arrive.
 
     overdue: the result for a check that takes longer than `limit_s`. Any thread may call the methods.

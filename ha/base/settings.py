@@ -11,7 +11,7 @@ import os
 from dataclasses import MISSING, dataclass, fields, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 from ha.base.credentials import Secrets, SettingsError
 from ha.base.failpoints import OFF, Failpoints
@@ -31,7 +31,6 @@ __all__ = [
     "Tls",
 ]
 
-T = TypeVar("T")
 
 CONFIG = Path("/etc/kube-flask/config/ha.json")
 SECRETS = Path("/etc/kube-flask/secrets")
@@ -369,14 +368,14 @@ def _path(raw: dict[str, Any], key: str, source: str) -> Path | None:
     return Path(_get(raw, key, str, source)) if key in raw else None
 
 
-def _get(raw: dict[str, Any], key: str, kind: type[T], source: str) -> T:
+def _get[T](raw: dict[str, Any], key: str, kind: type[T], source: str) -> T:
     value = raw.get(key)
     if not isinstance(value, kind) or isinstance(value, bool):
         raise SettingsError(f"{source}: {key} must be a {kind.__name__}, not {value!r}")
     return value
 
 
-def _section(kind: type[T], raw: dict[str, Any], key: str, source: str) -> T:
+def _section[T](kind: type[T], raw: dict[str, Any], key: str, source: str) -> T:
     """Build a dataclass from raw[key]; unknown keys, missing keys and wrong types are refused."""
     group = _get(raw, key, dict, source)
     given = {name: value for name, value in group.items() if f"{key}.{name}" not in RETIRED}

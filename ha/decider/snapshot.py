@@ -6,7 +6,6 @@ import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TypeVar
 
 from ha.base.settings import Settings
 from ha.decider.requests import Request
@@ -72,7 +71,6 @@ class Attempt:
 
 NEVER_TRIED = Attempt()
 Condition = Callable[["Snapshot"], object]
-Timed = TypeVar("Timed", bound=Condition)
 _TIMED: list[Condition] = []
 
 
@@ -183,7 +181,7 @@ class Snapshot:
         return self.at - self.last(kind).at
 
 
-def timed(condition: Timed) -> Timed:
+def timed[Timed: Condition](condition: Timed) -> Timed:
     """Have every snapshot measure for how long this function has returned the same true value.
 
     The function may use the duration of a condition that was defined before it.

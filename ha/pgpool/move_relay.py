@@ -14,7 +14,6 @@ import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 __all__ = [
     "CLOSED",
@@ -44,7 +43,6 @@ ESTABLISHED = b"\x01"
 KEEPALIVE = {socket.TCP_KEEPIDLE: 10, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}
 CLOSED = (OSError, EOFError)
 
-Result = TypeVar("Result")
 Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
@@ -111,7 +109,7 @@ async def open_stream(host: str, port: int, cleanup: ExitStack) -> Stream:
     return reader, writer
 
 
-async def retried(
+async def retried[Result](
     attempt: Callable[[], Awaitable[Result | None]], is_paused: Callable[[], bool] = bool
 ) -> Result:
     """Repeat an attempt to reach a server until it has a result. Raises Refused."""

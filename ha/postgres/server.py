@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psycopg2
 import psycopg2.extensions
@@ -37,7 +37,6 @@ from ha.postgres.wal.wal_end import partial_record
 __all__ = ["NO_JOBS", "Server", "clear_stale_socket"]
 
 log = logging.getLogger("ha.server")
-T = TypeVar("T")
 FAST_STOP_S = 45.0
 """The timeout of a fast shutdown, which waits for walsenders to send all WAL. The pod's grace period is longer."""
 WALSENDERS_S = 5.0
@@ -235,7 +234,7 @@ class Server(Child):
             self._login = 0
         return connection
 
-    def _log_in(self, log_in: Callable[[dict[str, Any]], T], *, anywhere: bool = True) -> T:
+    def _log_in[T](self, log_in: Callable[[dict[str, Any]], T], *, anywhere: bool = True) -> T:
         """Log in with the first of LOGINS that is accepted. anywhere: also fall back if the database is unavailable."""
         refusals: list[Exception] = []
         for _ in LOGINS:
@@ -264,7 +263,7 @@ class Server(Child):
         """Run one statement in the shared persistent session, and return its rows."""
         return self.with_session(lambda session: _rows(session, sql, values))
 
-    def with_session(self, work: Callable[[psycopg2.extensions.connection], T]) -> T:
+    def with_session[T](self, work: Callable[[psycopg2.extensions.connection], T]) -> T:
         """Run `work` in the shared persistent session of the database repmgr. Raises psycopg2.Error.
 
         `work` must be short and safe to repeat, because it is retried if the session was closed. Threads take turns, so

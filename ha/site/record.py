@@ -150,12 +150,17 @@ class SiteRecord:
         retirement = raw["retirement"] and Retirement(
             *(raw["retirement"][name] for name in Retirement._fields)
         )
-        parsed = {"role": Role(raw["role"]), "marker": parse(raw["marker"]), "seals": tuple(raw["seals"])}
+        parsed: dict[str, Any] = {
+            "role": Role(raw["role"]),
+            "marker": parse(raw["marker"]),
+            "seals": tuple(raw["seals"]),
+        }
         # In a release without claims, an installation was a site by its settings alone.
         claim = parse_claim(raw.get("claim", Claim(raw["site"]).name))
         stored = parse(raw.get("stored", raw["marker"]))
-        plain = {each.name: raw[each.name] for each in fields(cls) if each.name in raw}
-        return cls(**plain | parsed | {"retirement": retirement, "claim": claim, "stored": stored})
+        plain: dict[str, Any] = {each.name: raw[each.name] for each in fields(cls) if each.name in raw}
+        parsed |= {"retirement": retirement, "claim": claim, "stored": stored}
+        return cls(**plain | parsed)
 
 
 def load(volume: Path) -> SiteRecord | None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeAlias
 
 from synth.settings import Settings
 from synth.settings.files import read
@@ -15,7 +14,8 @@ from synth.settings.typed_dicts import SettingsDict
 
 __all__ = ["SettingsSource", "settings_for_chart"]
 
-SettingsSource: TypeAlias = SettingsDict | str | os.PathLike[str] | Settings
+# Not a `type` statement: the name is public, and programs may pass the union to `typing.get_args`.
+SettingsSource = SettingsDict | str | os.PathLike[str] | Settings
 """The content of a settings file as a mapping, the path of such a file, or settings that are already loaded.
 
 Any mapping works at run time. The type leaves out Mapping, with which a misspelt key would pass type checking.

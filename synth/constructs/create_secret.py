@@ -209,7 +209,8 @@ def main(argv: list[str]) -> None:
     # Python 3.13's strict mode requires an Authority Key Identifier, which some clusters' certificates lack.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     api = Api(server(dict(os.environ)), (ACCOUNT / "token").read_text().strip(), context)
-    logins, shared = (json.loads(file.read_text()) if file else {} for file in (args.logins, args.role_keys))
+    logins = json.loads(args.logins.read_text()) if args.logins else {}
+    shared = json.loads(args.role_keys.read_text()) if args.role_keys else {}
     run(api, args, wanted_secrets(logins, shared))
 
 

@@ -73,7 +73,7 @@ class LimitedLoader(yaml.SafeLoader):
         """Return the tag of a node that has none."""
         if kind is yaml.ScalarNode and implicit[0] and MINUTES.fullmatch(value):
             return TEXT
-        return super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+        return super().resolve(kind, value, implicit)
 
 
 class _Loader(LimitedLoader):

@@ -8,7 +8,7 @@ import math
 import re
 from datetime import date
 from functools import wraps
-from typing import Annotated, Any, TypeVar, cast, dataclass_transform
+from typing import Annotated, Any, cast, dataclass_transform
 
 from pydantic import BeforeValidator, ConfigDict, GetCoreSchemaHandler, Strict, ValidationError
 from pydantic.dataclasses import dataclass
@@ -35,7 +35,6 @@ __all__ = [
     "require",
 ]
 
-Kind = TypeVar("Kind")
 
 DNS_NAME = re.compile(r"(?!.{254})[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
@@ -68,7 +67,7 @@ def require(holds: bool, setting: str, why: str) -> None:
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(dataclasses.field,))
-def group(kind: type[Kind]) -> type[Kind]:
+def group[Kind](kind: type[Kind]) -> type[Kind]:
     """Turn a class into a frozen dataclass of settings that raises SettingsError for an invalid value.
 
     The docstring below each field is its description in docs/reference/settings.md.

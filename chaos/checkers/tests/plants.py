@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random
-from typing import TypeVar
 
 from chaos.checkers.tests.system import MEMBERS
 from chaos.events import (
@@ -28,10 +27,9 @@ Plant = Callable[[Random, Events], None]
 """A function that plants a violation by changing the list of events in place."""
 PLANTS: dict[Plant, set[str]] = {}
 """Each such function, with exactly the checkers that must report it."""
-T = TypeVar("T")
 
 
-def of(events: Events, kind: type[T]) -> list[T]:
+def of[T](events: Events, kind: type[T]) -> list[T]:
     return [event for event in events if isinstance(event, kind)]
 
 

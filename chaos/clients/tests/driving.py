@@ -5,13 +5,12 @@ import time
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.clients.generator import Generator, Task, Workload
 from chaos.events import Attempt, Operation, Read
 from chaos.history import History, read
 
-T = TypeVar("T")
 PATIENCE_S = 20
 
 
@@ -22,7 +21,7 @@ def eventually(check: Callable[[], bool], within: float = PATIENCE_S) -> None:
         time.sleep(0.02)
 
 
-def drive(step: Coroutine[Any, Any, T]) -> T:
+def drive[T](step: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to completion."""
     return asyncio.run(step)
 

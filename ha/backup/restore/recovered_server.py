@@ -83,7 +83,7 @@ def recovered_server(
 
 
 def _connect(folder: Path, port: int, dbname: str) -> psycopg2.extensions.connection:
-    log_in = partial(
+    log_in: Callable[..., psycopg2.extensions.connection] = partial(
         psycopg2.connect,
         host=str(folder),
         port=port,
@@ -91,7 +91,6 @@ def _connect(folder: Path, port: int, dbname: str) -> psycopg2.extensions.connec
         connect_timeout=LOGIN_S,
         options=options(),
     )
-    connection: psycopg2.extensions.connection
     try:
         connection = log_in(user="postgres")
     except psycopg2.OperationalError as error:

@@ -22,7 +22,7 @@ WINDOW = 8
 
 def in_order(
     segments: Iterable[Segment], push: Callable[[Segment], bool], window: Callable[[], int]
-) -> Generator[tuple[Segment, bool], None, None]:
+) -> Generator[tuple[Segment, bool]]:
     """Run `push` for up to `window()` segments at once, and yield each segment and its result in the given order.
 
     An exception of `push` is raised in that segment's place. Closing the iterator waits for the running uploads.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Concatenate, ParamSpec
+from typing import Any, Concatenate
 
 from ha.quorum.candidacy import EpochState
 from ha.quorum.follow_or_elect import adopt
@@ -22,10 +22,9 @@ from ha.quorum.vote import Act, Bound, Facts, Granted, Request
 __all__ = ["Steps"]
 
 LOST = Lost("its volume was lost")
-P = ParamSpec("P")
 
 
-def cached(
+def cached[**P](
     step: Callable[Concatenate[Steps, P], Instance | None],
 ) -> Callable[Concatenate[Steps, P], Instance | None]:
     """Cache a step's results. Steps are pure, and few distinct inputs occur."""
