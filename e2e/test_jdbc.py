@@ -14,7 +14,7 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.node_ports import JDBC_READ_PORT, expose_read_service
 
 PROGRAM = Path(__file__).parent / "jdbc" / "Sessions.java"
-OLD, NEW = "42.7.3", "42.7.7"
+OLD, NEW = "42.7.3", "42.7.15"
 """The driver versions to test. The older one rejects SCRAM with fewer than 4096 iterations."""
 DOWNLOAD_S, RUN_S = 600, 60
 TOOLS = ("java", "mvn")
@@ -22,7 +22,7 @@ TOOLS = ("java", "mvn")
 pytestmark = [
     pytest.mark.full,
     pytest.mark.clients,
-    pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason="needs a JDK and Maven (Debian: maven)"),
+    pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason="needs Java 25 and Maven"),
 ]
 
 

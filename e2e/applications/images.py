@@ -18,7 +18,7 @@ from e2e.support.conda_programs import conda_programs
 __all__ = ["image"]
 
 CONTEXT = Path(__file__).parent / "image"
-GITEA, SYNAPSE, GRAPHILE_WORKER = "1.25.5", "1.163.2", "0.18.0"
+GITEA, SYNAPSE, GRAPHILE_WORKER = "1.25.5", "1.167.1", "0.18.1"
 
 
 def _gitea(settings: Settings, folder: Path) -> None:

@@ -44,10 +44,14 @@ def python(folder: Path) -> Command:
 
 def java(folder: Path) -> Command:
     """Download the jars listed in the program's pom.xml, and compile it."""
+    # The jars of other versions would be on the class path, too.
+    shutil.rmtree(folder / "jars", ignore_errors=True)
     copy = ["mvn", "--quiet", "--batch-mode", "dependency:copy-dependencies", "-DincludeScope=runtime"]
     run_install_step([*copy, "-DoutputDirectory=jars"], folder)
     sources = sorted(folder.glob("*.java"))
-    run_install_step(["javac", "-parameters", "-d", "classes", "-cp", "jars/*", *sources], folder)
+    run_install_step(
+        ["javac", "--release=25", "-parameters", "-d", "classes", "-cp", "jars/*", *sources], folder
+    )
     return "java", "-cp", "classes:.:jars/*", "Work"
 
 
