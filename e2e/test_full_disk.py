@@ -15,6 +15,8 @@ from e2e.support.waiting import eventually
 pytestmark = pytest.mark.storage
 
 SPARE_MB = 400
+MEASURED_S = 5
+"""The agents measure their free space once a second, so the status can be that much behind."""
 FLOOD = "SELECT count(pg_logical_emit_message(false, 'flood', repeat('x', 10000000), true)) FROM generate_series(1, 60)"
 """A statement that writes 600 MB of WAL."""
 
@@ -55,9 +57,14 @@ def test_freeing_space_on_one_of_all_full_volumes_restores_a_primary(
     with ExitStack() as stack:
         for instance in members:
             stack.enter_context(small_volume(target, kubectl, instance, SPARE_MB))
-        for instance in members:
+        # The primary comes last. It would otherwise switch over, and its shutdown checkpoint could free WAL segments.
+        for instance in sorted(members, key=primary(target).name.__eq__):
             fill(kubectl, instance)
-        assert "all volumes are full" in " ".join(status(kubectl, members[0])["why"])
+        eventually(
+            lambda: " ".join(status(kubectl, members[0])["why"]),
+            lambda why: "all volumes are full" in why,
+            within=MEASURED_S,
+        )
         with suppress(Refused):
             psql(kubectl, primary(target).name, "SET synchronous_commit = local", FLOOD)
         free_space(kubectl, members[1])
