@@ -174,6 +174,7 @@ LEFT_OUT = {
         "git clone …",
         "pipx install git+…",
         "pipx upgrade kube-flask",
+        "pipx reinstall --python python3.15 kube-flask",
         "pip install .",
         "npm install -g cdk8s-cli",
         "docker login",
