@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from ha.tests import system_calls
+
 INITDB = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
 OPTIONS = ("--no-sync", "--wal-segsize=1", "--locale=C.utf8", "--encoding=UTF8", "--username=postgres")
 AUTH = ("--auth-local=trust", "--auth-host=scram-sha-256")
@@ -50,6 +52,8 @@ FEATURES_OF_FOLDERS = {
 
 # A failed assertion in the end-to-end tests' helpers then shows its values, as one in a test does.
 pytest.register_assert_rewrite("e2e")
+
+system_calls.add_missing()
 
 # Imports and test collection create about a million long-lived objects, and rescanning them costs each pytest process 3
 # s. So the garbage collector is off until collection ends, and those objects are then frozen.

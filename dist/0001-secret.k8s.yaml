@@ -259,7 +259,8 @@ data:
                 with direct.open(request, timeout=TIMEOUT_S) as response:
                     return response.status, json.load(response)
             except urllib.error.HTTPError as error:
-                return error.code, {"message": error.read().decode(errors="replace")}
+                with error:
+                    return error.code, {"message": error.read().decode(errors="replace")}
 
 
     def ensure(
@@ -342,7 +343,8 @@ data:
         # Python 3.13's strict mode requires an Authority Key Identifier, which some clusters' certificates lack.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         api = Api(server(dict(os.environ)), (ACCOUNT / "token").read_text().strip(), context)
-        logins, shared = (json.loads(file.read_text()) if file else {} for file in (args.logins, args.role_keys))
+        logins = json.loads(args.logins.read_text()) if args.logins else {}
+        shared = json.loads(args.role_keys.read_text()) if args.role_keys else {}
         run(api, args, wanted_secrets(logins, shared))
 
 
@@ -612,14 +614,14 @@ metadata:
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.16.0
-  name: create-secret-9fc5b7fc90
+  name: create-secret-14354cadf9
   namespace: kube-flask
 spec:
   backoffLimit: 10
   template:
     metadata:
       annotations:
-        checksum/config: 4f8270072f8906bf
+        checksum/config: fd98c03c67575014
         linkerd.io/inject: disabled
       labels:
         app.kubernetes.io/component: create-secret

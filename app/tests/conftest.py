@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from flask import Flask
 from flask.testing import FlaskClient
-from sqlalchemy import Engine, make_url, text
+from sqlalchemy import Connection, Engine, event, make_url, text
 from sqlalchemy.exc import ProgrammingError
 
 from app import create_app, db, drain
@@ -17,6 +17,22 @@ from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
 
 ENGINES = ["sqlite", "postgresql"] if BINARIES else ["sqlite"]
 New = Callable[[Path], None]
+
+
+@pytest.fixture(autouse=True)
+def _close_sqlite_connections() -> Iterator[None]:
+    """Close the pool of each SQLite engine that the test has used. sqlite3 warns of a connection that is left open."""
+    used: set[Engine] = set()
+
+    def note(connection: Connection) -> None:
+        if connection.dialect.name == "sqlite":
+            used.add(connection.engine)
+
+    event.listen(Engine, "engine_connect", note)
+    yield
+    event.remove(Engine, "engine_connect", note)
+    for one in used:
+        one.dispose()
 
 
 @pytest.fixture(scope="session")

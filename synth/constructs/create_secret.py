@@ -126,7 +126,8 @@ class Api:
             with direct.open(request, timeout=TIMEOUT_S) as response:
                 return response.status, json.load(response)
         except urllib.error.HTTPError as error:
-            return error.code, {"message": error.read().decode(errors="replace")}
+            with error:
+                return error.code, {"message": error.read().decode(errors="replace")}
 
 
 def ensure(

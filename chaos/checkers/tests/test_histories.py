@@ -37,4 +37,6 @@ def test_a_run_of_release_0_1_0_is_judged_as_it_was(tmp_path: Path) -> None:
     then = json.loads((FOLDER / "postmaster-killed.verdict.json").read_text())
     now = judge(stream(history)).to_json()
     assert (then["valid"], then["findings"]) == (now["valid"], now["findings"]) == (True, [])
-    assert then["figures"].items() <= now["figures"].items()
+    # Python 3.12 made sum() more exact, which changes the last digit of a mean.
+    expected = then["figures"] | {"busy_mean": pytest.approx(then["figures"]["busy_mean"], rel=1e-15, abs=0)}
+    assert {name: now["figures"][name] for name in expected} == expected

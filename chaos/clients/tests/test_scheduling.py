@@ -31,7 +31,7 @@ def _needs_real_time_priority() -> None:
 @contextmanager
 def another_thread() -> Iterator[int]:
     stop = threading.Event()
-    thread = threading.Thread(target=stop.wait)
+    thread = threading.Thread(target=stop.wait, daemon=True)
     thread.start()
     assert thread.native_id is not None
     yield thread.native_id

@@ -65,12 +65,7 @@ def test_a_stopped_child_is_forgotten() -> None:
 
 
 def test_an_orphan_is_reaped_at_the_second_scan_and_an_owned_child_never() -> None:
-    mine, orphan = os.fork(), 0
-    if mine == 0:
-        os._exit(0)
-    orphan = os.fork()
-    if orphan == 0:
-        os._exit(0)
+    mine, orphan = (os.posix_spawnp("true", ["true"], os.environ) for _ in range(2))
     reaper = Reaper()
     try:
         deadline = time.monotonic() + 60

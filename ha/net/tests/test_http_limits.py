@@ -50,6 +50,8 @@ def statuses(answer: str) -> list[str]:
     [
         (b"Content-Length: 3", "200"),
         (b"Content-Length:\t 003 ", "200"),
+        # RFC 9112 lets a server read a folded line as a space.
+        (b"Content-Length:\r\n 3", "200"),
         (b"content-length: 0", "200"),
         (b"X: y", "200"),
         (b"Content-Length: -1", "400"),
@@ -60,7 +62,7 @@ def statuses(answer: str) -> list[str]:
         (b"Content-Length: 1 2", "400"),
         (b"Content-Length: abc", "400"),
         (b"Content-Length:", "400"),
-        (b"Content-Length:\r\n 3", "400"),
+        (b"Content-Length: 3\r\n 3", "400"),
         (b"Content-Length : 3", "400"),
         (b"nonsense\r\nContent-Length: 3", "400"),
         (b"Content-Length: 3\r\nContent-Length: 4", "400"),
