@@ -48,7 +48,7 @@ def servers(new_database, monkeypatch):
         class AsPostgres(subprocess.Popen):
             def __init__(self, command, **options):
                 if USER:
-                    os.spawnlp(os.P_WAIT, "chown", "chown", "-Rf", USER, folder)
+                    os.waitpid(os.posix_spawnp("chown", ["chown", "-Rf", USER, folder], os.environ), 0)
                 super().__init__(command, **{**options, "user": USER})
 
         primary, _, standby = found = [Postgres(folder / name) for name in (P0, P1, P2)]
