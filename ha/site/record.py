@@ -154,12 +154,12 @@ class SiteRecord:
             "role": Role(raw["role"]),
             "marker": parse(raw["marker"]),
             "seals": tuple(raw["seals"]),
+            "retirement": retirement,
+            # In a release without claims, an installation was a site by its settings alone.
+            "claim": parse_claim(raw.get("claim", Claim(raw["site"]).name)),
+            "stored": parse(raw.get("stored", raw["marker"])),
         }
-        # In a release without claims, an installation was a site by its settings alone.
-        claim = parse_claim(raw.get("claim", Claim(raw["site"]).name))
-        stored = parse(raw.get("stored", raw["marker"]))
         plain: dict[str, Any] = {each.name: raw[each.name] for each in fields(cls) if each.name in raw}
-        parsed |= {"retirement": retirement, "claim": claim, "stored": stored}
         return cls(**plain | parsed)
 
 
