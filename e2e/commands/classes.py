@@ -172,7 +172,7 @@ LEFT_OUT = {
     ),
     "It needs a registry, a package index or the repository's public address.": (
         "git clone …",
-        "pipx install git+…",
+        "pipx install --python python3.15 git+…",
         "pipx upgrade kube-flask",
         "pipx reinstall --python python3.15 kube-flask",
         "pip install .",
@@ -238,7 +238,7 @@ NAMES = {
     "pg_upgrade --check",
     "pg_upgrade --link",
     "pg_upgrade --swap",
-    "pipx install --force",
+    "pipx install --force --python python3.15",
     "repmgr standby promote",
 }
 """Inline code that only names a command: it lacks required arguments, or says what the agent runs."""

@@ -40,7 +40,7 @@ def install(settings: Settings, base: Path) -> Newcomer:
         [
             f"git clone --quiet {ROOT} ~/source",
             f"{sys.executable} -m pip wheel --quiet --no-deps --wheel-dir ~/wheel ~/source",
-            "pipx install ~/wheel/*.whl",
+            "pipx install --python python3.15 ~/wheel/*.whl",
         ]
     )
     return user

@@ -33,7 +33,7 @@ CLONE = "git clone ADDRESS-OF-THIS-REPOSITORY kube-flask", "cd kube-flask"
 MAKE = {"make up": "-m cluster up", "make test": "-m pytest e2e"}
 """Each make command, and a part of what its dry run must print."""
 CDK8S = "cdk8s synth && kubectl apply -f dist"
-PIPX, INIT = "pipx install git+https://ADDRESS-OF-THIS-REPOSITORY", "kube-flask init"
+PIPX, INIT = "pipx install --python python3.15 git+https://ADDRESS-OF-THIS-REPOSITORY", "kube-flask init"
 IMAGES, DEPLOY = "kube-flask images", "kube-flask deploy --context NAME"
 E2E = "source .venv/bin/activate", "pytest e2e"
 GKE_UP = "kube-flask up --on gke --project my-shop-1234"
