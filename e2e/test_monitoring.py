@@ -35,8 +35,10 @@ from e2e.support.platform import (
     wait_new_primary,
 )
 from e2e.support.prometheus import NEEDS_APT, prometheus_binary
+from e2e.support.small_volume import FOLDER
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers
+from ha.postgres.growth import report as growth
 from synth.alerts import rules
 from synth.settings.load import load
 
@@ -218,7 +220,10 @@ def test_alert_rules_use_only_existing_metrics(prometheus: Prometheus) -> None:
     assert len(loaded) == sum(len(group["rules"]) for group in RULES["groups"])
     named = {name for rule in loaded for name in re.findall(r"kube_flask_\w+", rule["query"])}
     # The metadata also lists metrics that currently have no samples.
-    assert named <= {one["metric"] for one in prometheus.api("targets/metadata")}
+    scraped = {one["metric"] for one in prometheus.api("targets/metadata")}
+    # The metrics of volume growth exist only with a `max_size`, which needs a StorageClass that can expand.
+    growing = growth.families([{"claim": "data-postgres-0", "max_bytes": 1, "at_max_size": False}])
+    assert named <= scraped | {family.name for family in growing}
 
 
 @pytest.mark.parametrize("title", PANELS)
@@ -281,11 +286,20 @@ def test_a_changed_password_reaches_the_exporters(
     eventually(lambda: prometheus.pods(restarted), lambda found: found == exporters, within=4 * SOON_S)
 
 
+def alerts_of_the_host_disk(kubectl: Kubectl) -> set[str]:
+    """Return the alerts that must fire according to df. On kind, every volume is on the host's disk."""
+    df = "df", "--output=avail,size", FOLDER
+    free, size = map(int, kubectl("exec", "postgres-0", "--container=postgres", "--", *df).split()[-2:])
+    thresholds = {"BackupVolumeAlmostFull": 0.25, "VolumeAlmostFull": 0.15}
+    return {alert for alert, share in thresholds.items() if free < share * size}
+
+
 def test_an_alert_fires_only_when_no_standby_acknowledges_writes(
     prometheus: Prometheus, target: KindTarget, kubectl: Kubectl
 ) -> None:
     # Allow the NoBackup alert, because a new cluster may have no backup yet.
-    eventually(prometheus.fired, lambda fired: fired <= {"NoBackup"}, within=2 * SOON_S)
+    expected = alerts_of_the_host_disk(kubectl)
+    eventually(prometheus.fired, lambda fired: fired - {"NoBackup"} == expected, within=2 * SOON_S)
     standbys = set(target.facts().members) - {primary(target).name}
     kubectl("delete", "pod", *standbys, "--grace-period=0", "--force")
     eventually(prometheus.fired, lambda fired: "WritesBlocked" in fired, within=SOON_S)
