@@ -33,6 +33,7 @@ from e2e.support.platform import (
 )
 from e2e.support.prometheus import NEEDS_APT, prometheus_binary
 from e2e.support.waiting import eventually
+from ha.postgres.monitoring.status import QUICK_LOGIN_S
 from synth.alerts import rules
 from synth.settings.load import load
 
@@ -283,6 +284,15 @@ def test_logins_that_wait_for_a_lock(target: KindTarget, kubectl: Kubectl, opera
         print("BEGIN; LOCK pg_db_role_setting; SELECT 'locked';", file=session.stdin, flush=True)
         assert session.stdout.readline() == "locked\n"
         operator.assert_locked_out("the primary", "has not answered a new client", "`kubectl ")
+    # The lock has reached the standbys, too. Until their next login check, the poolers may avoid them as slow.
+    eventually(
+        operator.report,
+        lambda report: (
+            all(node["login_s"] < QUICK_LOGIN_S for node in report["nodes"])
+            and not any(pool["facts"]["avoided"] for pool in report["pools"])
+        ),
+        within=DEADLINES.healthy,
+    )
 
 
 @NEEDS_APT
