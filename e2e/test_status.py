@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import threading
 import time
@@ -111,7 +112,7 @@ class Operator:
         assert self.kubectl("exec", "postgres-0", "--", "sh", "-c", "ha status >/dev/null; echo $?") == "1\n"
         self.assert_alerts(LOCKED_OUT, *alerts)
 
-    def fingerprint(self) -> object:
+    def fingerprint(self, may_avoid: bool) -> object:
         """Return what an election, a restart or an unready pod would change."""
         pods = [
             (
@@ -123,15 +124,21 @@ class Operator:
         ]
         report = self.report()
         epochs = [node["leads"] for node in report["nodes"]]
+        if may_avoid:
+            logs = [self.kubectl("logs", pool["name"], "--container=pgpool") for pool in report["pools"]]
+            return pods, epochs, [re.findall(r".* ha\.pool decision (?!avoid ).*", log) for log in logs]
         return pods, epochs, [pool["last_action"] for pool in report["pools"]]
 
     @contextmanager
-    def nothing_is_caused(self) -> Iterator[None]:
-        """Assert that the block changes no pod and no role, and that the status is healthy soon after it."""
-        before = self.fingerprint()
+    def nothing_is_caused(self, *, may_avoid: bool = False) -> Iterator[None]:
+        """Assert that the block changes no pod and no role, and that the status is healthy soon after it.
+
+        may_avoid: the poolers may keep new sessions away from a standby, but must decide nothing else.
+        """
+        before = self.fingerprint(may_avoid)
         yield
         eventually(self.report, lambda report: report["healthy"], within=10)
-        assert self.fingerprint() == before
+        assert self.fingerprint(may_avoid) == before
 
 
 @pytest.fixture
@@ -280,11 +287,12 @@ def test_a_primary_whose_pg_hba_rejects_clients(
 def test_logins_that_wait_for_a_lock(target: KindTarget, kubectl: Kubectl, operator: Operator) -> None:
     locker = [*kubectl.program, "exec", "-i", primary(target).name, "--", "psql", "-qAt", "--dbname=postgres"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with operator.nothing_is_caused(), subprocess.Popen(locker, **pipes) as session:
+    # The lock reaches the standbys, too. The poolers avoid one whose logins are slow while the primary's are quick.
+    with operator.nothing_is_caused(may_avoid=True), subprocess.Popen(locker, **pipes) as session:
         print("BEGIN; LOCK pg_db_role_setting; SELECT 'locked';", file=session.stdin, flush=True)
         assert session.stdout.readline() == "locked\n"
         operator.assert_locked_out("the primary", "has not answered a new client", "`kubectl ")
-    # The lock has reached the standbys, too. Until their next login check, the poolers may avoid them as slow.
+    # That can last until the standbys' next login check, and must not reach into the next test.
     eventually(
         operator.report,
         lambda report: (
