@@ -92,8 +92,8 @@ def test_a_wake_request_interrupts_the_sleep_between_rounds(
     agent, url = pool
     monkeypatch.setattr(type(agent.pool.pgpool), "running", property(lambda _: True))
     calls = threading.Timer(0.3, lambda: requests.post(f"{url}/wake", headers=HEADERS, timeout=60))
-    calls.start()
     began = time.monotonic()
+    calls.start()
     agent.sleep_until(began + 20)
     assert 0.3 <= time.monotonic() - began < 5
     calls.join()
