@@ -124,10 +124,9 @@ class Operator:
         ]
         report = self.report()
         epochs = [node["leads"] for node in report["nodes"]]
-        if may_avoid:
-            logs = [self.kubectl("logs", pool["name"], "--container=pgpool") for pool in report["pools"]]
-            return pods, epochs, [re.findall(r".* ha\.pool decision (?!avoid ).*", log) for log in logs]
-        return pods, epochs, [pool["last_action"] for pool in report["pools"]]
+        logs = "".join(self.kubectl("logs", pool["name"], "--container=pgpool") for pool in report["pools"])
+        decisions = re.findall(r".* ha\.pool decision .*", logs)
+        return pods, epochs, [one for one in decisions if not (may_avoid and " decision avoid " in one)]
 
     @contextmanager
     def nothing_is_caused(self, *, may_avoid: bool = False) -> Iterator[None]:
