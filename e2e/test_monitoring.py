@@ -297,8 +297,8 @@ def alerts_of_the_host_disk(kubectl: Kubectl) -> set[str]:
 def test_an_alert_fires_only_when_no_standby_acknowledges_writes(
     prometheus: Prometheus, target: KindTarget, kubectl: Kubectl
 ) -> None:
-    # Allow the NoBackup alert, because a new cluster may have no backup yet.
     expected = alerts_of_the_host_disk(kubectl)
+    # Allow the NoBackup alert, because a new cluster may have no backup yet.
     eventually(prometheus.fired, lambda fired: fired - {"NoBackup"} == expected, within=2 * SOON_S)
     standbys = set(target.facts().members) - {primary(target).name}
     kubectl("delete", "pod", *standbys, "--grace-period=0", "--force")
