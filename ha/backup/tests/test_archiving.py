@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import shutil
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from ha.backup.wal_archiving.archiving import Archiving, Poll
 from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
+from ha.postgres.config.alter_system import set_altered
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment
 from ha.quorum.record import Epoch, Record
@@ -313,6 +315,34 @@ def test_a_small_backlog_raises_a_low_value_unless_the_volume_is_nearly_full(pri
     space = {"free_bytes": free_mb << 20, "size_bytes": 1000 << 20}
     primary.status = replace(primary.status, received=(5 + waiting) * SEGMENT_BYTES, **space)
     assert primary.kept == line
+
+
+def altered_in_effect(primary: Primary) -> str:
+    """Return the last value in postgresql.auto.conf after one poll of the archiver."""
+    primary.archiving._keep_wal()
+    return (primary.wal.parent / "postgresql.auto.conf").read_text().splitlines()[-1].split("'")[1]
+
+
+@pytest.mark.parametrize(("own", "in_effect"), [("16MB", "768MB"), ("256MB", "768MB"), ("1GB", "1GB")])
+def test_the_archiver_itself_overrides_alter_system_also_during_a_backlog(primary, own, in_effect):
+    set_altered(primary.wal.parent, {"wal_keep_size": own})
+    opened(primary)
+    assert altered_in_effect(primary) == own
+    primary.status = replace(primary.status, lsn=26 * SEGMENT_BYTES)
+    assert altered_in_effect(primary) == in_effect
+    # ALTER SYSTEM removes the override's line too.
+    set_altered(primary.wal.parent, {"wal_keep_size": "32MB"})
+    assert altered_in_effect(primary) == "768MB"
+    assert primary.altered.values == {"wal_keep_size": "32MB"}
+
+
+def test_the_override_of_alter_system_does_not_wait_for_the_vote_lock(primary):
+    set_altered(primary.wal.parent, {"wal_keep_size": "16MB"})
+    opened(primary)
+    primary.status = replace(primary.status, lsn=26 * SEGMENT_BYTES)
+    with ThreadPoolExecutor() as upload, primary.voter.locked():
+        assert upload.submit(altered_in_effect, primary).result(timeout=30) == "16MB"
+    assert altered_in_effect(primary) == "768MB"
 
 
 def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary) -> None:

@@ -52,7 +52,7 @@ from ha.postgres.wal.wal_names import (
 )
 from ha.quorum.archivable import may_archive, released
 from ha.quorum.record import Epoch, Record
-from ha.quorum.vote_record import Voter
+from ha.quorum.vote_record import Busy, Voter
 
 __all__ = ["ArchivePosition", "ArchiveTerm", "Archiving"]
 
@@ -445,6 +445,15 @@ class Archiving:
             if self._retention.keep(wanted, at_least_default=at_least_default):
                 self._server.reload()
             self._kept = wanted
+            if self._retention.lacks_override:
+                # An upload must not wait for the vote lock.
+                self._override_alter_system(within_s=0)
+
+    def _override_alter_system(self, within_s: float = -1) -> None:
+        with suppress(Busy, OSError), self._voter.locked(within_s):
+            # The lock's last holder may have stopped PostgreSQL to replace its data.
+            if self._status().role in ("primary", "standby") and self._retention.override_alter_system():
+                self._server.reload()
 
     def _give_up(self) -> None:
         """Stop keeping unarchived WAL, so that an unreachable backup repository cannot fill the volume.
@@ -460,9 +469,7 @@ class Archiving:
         self.is_lost, self._backing_up = self.term is not None, 0
         if self._kept > KEPT:
             self._set_wal_keep_size(KEPT)
-            with suppress(OSError), self._voter.locked():
-                if self._retention.override_alter_system():
-                    self._server.reload()
+            self._override_alter_system()
             # A checkpoint removes the old WAL.
             with suppress(psycopg2.Error):
                 self._server.query("CHECKPOINT")

@@ -29,7 +29,7 @@ class WalRetention:
         """Configure `count` segments, and return whether PostgreSQL must reload. Raises OSError.
 
         A count of KEPT leaves the user's value in effect, unless that is lower and `at_least_default` is set.
-        Overriding ALTER SYSTEM needs the vote lock, which an upload must not wait for. `FollowSettings` does that.
+        A value of ALTER SYSTEM still wins until `override_alter_system` has run.
         """
         backlog = count * SEGMENT_BYTES if count > KEPT or at_least_default else 0
         self._altered.wal_backlog_bytes = backlog
@@ -45,6 +45,11 @@ class WalRetention:
     def is_kept_anyway(self, count: int) -> bool:
         """Return whether the user's wal_keep_size, or the default, keeps `count` segments."""
         return not for_backlog(count * SEGMENT_BYTES, {**self._altered.values, **self._declared()})
+
+    @property
+    def lacks_override(self) -> bool:
+        """Whether there is a backlog, and postgresql.auto.conf may lack the override that it needs."""
+        return self._altered.wal_backlog_bytes > 0 and not self._altered.has_overrides
 
     def override_alter_system(self) -> bool:
         """Update the override of ALTER SYSTEM now, and return whether PostgreSQL must reload. Needs the vote lock."""
