@@ -376,6 +376,16 @@ def test_a_backlog_that_a_low_value_does_not_keep_is_dropped_at_once(
     assert primary.archiving.broken == ("dropping WAL" in caplog.text) == is_dropped
 
 
+@pytest.mark.parametrize(("waiting", "is_dropped"), [(20, False), (255, False), (256, True)])
+def test_a_backlog_that_a_high_value_keeps_is_not_dropped(primary, waiting, is_dropped):
+    values = {"wal_keep_size": "4GB"}
+    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: values)
+    opened(primary)
+    space = {"free_bytes": 900 << 20, "size_bytes": 10 << 30}
+    primary.status = replace(primary.status, lsn=(6 + waiting) * SEGMENT_BYTES, **space)
+    assert (primary.kept, primary.archiving.broken) == ("", is_dropped)
+
+
 @pytest.mark.parametrize(
     ("free_gb", "size_gb", "present", "kept_mb", "broken"),
     [

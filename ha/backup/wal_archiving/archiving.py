@@ -432,7 +432,8 @@ class Archiving:
         waiting = self._waiting(self._oldest or self._seen)
         wanted = kept(self._kept, waiting)
         if wanted > KEPT and not pushing and must_drop(status.disk_space, wanted):
-            if waiting >= KEPT or (self._kept > KEPT and not self._retention.is_kept_anyway(waiting)):
+            # The segment that is being written waits too.
+            if (waiting >= KEPT or self._kept > KEPT) and not self._retention.is_kept_anyway(waiting + 1):
                 self._give_up()
                 return
             # The user's wal_keep_size applies, and nothing is lost yet.
