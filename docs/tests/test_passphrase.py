@@ -1,6 +1,7 @@
-"""Each way of installing says to save the backup passphrase, with the same command."""
+"""Each way of installing says to save the backup passphrase, with a command that prints it."""
 
 import json
+import subprocess
 
 import pytest
 
@@ -10,13 +11,17 @@ from e2e.commands.printed import manual
 from synth.helm.output import NAMESPACE, STATIC, write_chart
 from synth.settings.load import load
 
-READ = "-backup -o jsonpath='{.data.password}' | base64 -d; echo"
-PAGES = ["backups", "bitnami", "cdk8s-library", "delivery", "gke", "helm", "install", "production"]
+READ = "-backup -o jsonpath='{.data.password}' | "
+HOW_TO = ["backups", "bitnami", "cdk8s-library", "delivery", "gke", "helm", "install", "production"]
+PAGES = ["README.md", *(f"docs/how-to/{page}.md" for page in HOW_TO)]
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_an_installation_page_has_the_command(page):
-    assert any(one.page == f"docs/how-to/{page}.md" and one.text.endswith(READ) for one in manual())
+def test_an_installation_page_has_a_command_whose_output_can_be_redirected(page, tmp_path):
+    [command] = (one.text for one in manual() if one.page == page and READ in one.text and "$(" not in one.text)
+    script = f"kubectl() {{ printf c2VjcmV0; }}\n{command} > saved"
+    subprocess.run(["sh", "-c", script], cwd=tmp_path, check=True)
+    assert (tmp_path / "saved").read_text() == "secret\n"
 
 
 @pytest.mark.parametrize(("kind", "is_printed"), [("volume", True), ("none", False)])
