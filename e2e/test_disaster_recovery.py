@@ -120,7 +120,7 @@ def install_and_upgrade(operator: Operator, platform: UpgradedDeployment, old_ta
     # `ha status` may still report the first backup as missing.
     install = APPLY.rpartition("kubectl")[0]
     operator.type(install)
-    operator.type(f"({SAVE_PASSPHRASE.text.strip()}) > passphrase.txt")
+    operator.type(f"{SAVE_PASSPHRASE.text.strip()} > passphrase.txt")
     assert (operator.folder / "passphrase.txt").read_text().strip()
     write(platform, "before the upgrade")
     operator.write_settings(NEW, new_tag)

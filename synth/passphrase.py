@@ -2,7 +2,9 @@
 
 from synth.settings import Settings
 
-__all__ = ["reminder", "secret_name"]
+__all__ = ["SAVE", "command", "reminder", "secret_name"]
+
+SAVE = "Save the backup passphrase outside the cluster. No backup can be restored without it:"
 
 
 def secret_name(settings: Settings) -> str:
@@ -10,13 +12,17 @@ def secret_name(settings: Settings) -> str:
     return f"{settings.secret}-backup"
 
 
-def reminder(kubectl: str, secret: str) -> str:
-    """Return the reminder with its command. `kubectl` has the options that select the cluster and the namespace.
+def command(kubectl: str, secret: str) -> str:
+    """Return the command that prints the passphrase. `kubectl` has the options that select cluster and namespace.
 
-    The command prints the passphrase instead of writing a file, because the current folder is usually in Git.
+    The command writes no file, because the current folder is usually in Git. Its parentheses let a user redirect it.
     """
+    return f"{kubectl} get secret {secret} -o jsonpath='{{.data.password}}' | (base64 -d; echo)"
+
+
+def reminder(kubectl: str, secret: str) -> str:
+    """Return the reminder with its command."""
     return (
-        "Save the backup passphrase outside the cluster. No backup can be restored without it:\n"
-        f"  {kubectl} get secret {secret} -o jsonpath='{{.data.password}}' | base64 -d; echo\n"
+        f"{SAVE}\n  {command(kubectl, secret)}\n"
         "To recover from a lost cluster, you also need backups in a bucket, its keys, and my.yaml."
     )

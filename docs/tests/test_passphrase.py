@@ -11,16 +11,14 @@ from e2e.commands.printed import manual
 from synth.helm.output import NAMESPACE, STATIC, write_chart
 from synth.settings.load import load
 
-READ = "-backup -o jsonpath='{.data.password}' | "
+READ = "-backup -o jsonpath='{.data.password}' | (base64 -d; echo)"
 HOW_TO = ["backups", "bitnami", "cdk8s-library", "delivery", "gke", "helm", "install", "production"]
 PAGES = ["README.md", *(f"docs/how-to/{page}.md" for page in HOW_TO)]
 
 
 @pytest.mark.parametrize("page", PAGES)
 def test_an_installation_page_has_a_command_whose_output_can_be_redirected(page, tmp_path):
-    [command] = (
-        one.text for one in manual() if one.page == page and READ in one.text and "$(" not in one.text
-    )
+    [command] = (one.text for one in manual() if one.page == page and one.text.endswith(READ))
     script = f"kubectl() {{ printf c2VjcmV0; }}\n{command} > saved"
     subprocess.run(["sh", "-c", script], cwd=tmp_path, check=True)
     assert (tmp_path / "saved").read_text() == "secret\n"
