@@ -33,6 +33,13 @@ BAD_SETTINGS = 2
 HA_STATUS_S = 30
 POD_TABLE = ("--field-selector=status.phase!=Succeeded", "--output=wide")
 """The options of `kubectl get pods`. They leave out the pods of completed Jobs."""
+NAMES_AND_READINESS = (
+    "--output=jsonpath={range .items[*]}pod/{.metadata.name}"
+    ',{.status.conditions[?(@.type=="Ready")].status}'
+    ',{.status.conditions[?(@.type=="ContainersReady")].status} {end}'
+)
+ON_A_LOST_NODE = ",False,True"
+"""Kubernetes marks a lost node's pods unready, but only their kubelet could do so for their containers."""
 
 
 def show(installation: Installation, shell: Shell, console: Console) -> int:
@@ -125,13 +132,14 @@ def workload_problems(output: str) -> list[str] | None:
 def _ha(kubectl: Kubectl, selector: str, *arguments: str) -> tuple[str, bool]:
     """Return the output of `ha` from the first selected pod that prints any, and whether it exited with 0."""
     running = kubectl.try_run(
-        "get", "pods", selector, "--field-selector=status.phase=Running", "--output=name"
+        "get", "pods", selector, "--field-selector=status.phase=Running", NAMES_AND_READINESS
     )
     if running == "":
         return "no postgres pod is running", False
-    for pod in (running or "").split():
+    # A command in a pod on a lost node can hang until its timeout.
+    for pod in sorted((running or "").split(), key=lambda one: one.endswith(ON_A_LOST_NODE)):
         try:
-            command = "exec", pod, "--container=postgres", "--", "ha", *arguments
+            command = "exec", pod.partition(",")[0], "--container=postgres", "--", "ha", *arguments
             return kubectl.run(*command, timeout_s=HA_STATUS_S).strip(), True
         except KubectlError as error:
             # For an unhealthy cluster, `ha status` prints its table and exits with 1.

@@ -1,9 +1,9 @@
-"""`kube-flask status` and `deploy` recognize a standby site."""
+"""How `kube-flask status` and `deploy` choose a pod for `ha`, and read its output."""
 
 import pytest
 
 from cluster.kubectl import Kubectl
-from cluster.operations.status import is_standby_site, workload_problems
+from cluster.operations.status import ha_status, is_standby_site, workload_problems
 
 
 @pytest.mark.parametrize(
@@ -25,6 +25,20 @@ def test_one_pod_answers_for_the_settings(code, tried, tmp_path):
     script = f'case "$*" in get*) echo a b c ;; *) echo >> {tmp_path}/calls; exit {code} ;; esac'
     assert not is_standby_site(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x")
     assert (tmp_path / "calls").read_text().count("\n") == tried
+
+
+@pytest.mark.parametrize(
+    ("pods", "first"),
+    [
+        ("pod/a,True,True pod/b,True,True", "pod/a"),
+        ("pod/a,False,True pod/b,True,True", "pod/b"),
+        ("pod/a,False,True pod/b,False,True pod/c,False,False", "pod/c"),
+        ("pod/a,False,True", "pod/a"),
+    ],
+)
+def test_pods_on_lost_nodes_are_tried_last(pods, first):
+    script = f'case "$1" in get) echo {pods} ;; *) echo "$2" ;; esac'
+    assert ha_status(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x") == (first, True)
 
 
 @pytest.mark.parametrize(
