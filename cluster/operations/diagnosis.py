@@ -2,11 +2,12 @@
 
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from cluster.operations import refusals
 from cluster.operations.containers import own_container
+from cluster.operations.installation import HELM_RELEASE
 
 __all__ = ["KINDS", "Problem", "diagnose"]
 
@@ -43,9 +44,9 @@ def diagnose(
         for kind in ("StatefulSet", "Deployment", "Job", "Pod", "PersistentVolumeClaim")
     )
     latest = {event["involvedObject"].get("uid"): event for event in events}
-    delete, apply = f"{kubectl} -n {namespace} delete", f"{kubectl} apply --server-side -f dist"
-    if storage := _without_volumes(sets, claims, latest, delete, apply):
-        return [storage]
+    delete = f"{kubectl} -n {namespace} delete"
+    if storage := _without_volumes(sets, claims, latest, delete):
+        return [_with_apply(storage, objects, kubectl)]
     if outdated := _outdated_pods(sets, pods):
         what = f"{', '.join(outdated)}: not started, and still on the previous settings"
         remedy = "the rollout may never reach them, so replace them (volumes are kept)"
@@ -58,13 +59,20 @@ def diagnose(
     ]
     failed = [_name(job) for job in current if _condition(job, "Failed").get("status") == "True"]
     if failed and not problems:
-        command = f"{delete} job {' '.join(failed)} && {apply}"
-        return [Problem(f"{', '.join(failed)}: the Job has given up", "run it again", command)]
+        what, command = f"{', '.join(failed)}: the Job has given up", f"{delete} job {' '.join(failed)}"
+        return [_with_apply(Problem(what, "run it again", command), objects, kubectl)]
     return problems
 
 
+def _with_apply(problem: Problem, objects: Sequence[Object], kubectl: str) -> Problem:
+    """Add how to recreate the objects that the problem's command deletes. A Helm release has no dist/."""
+    if any(HELM_RELEASE in one["metadata"].get("annotations", {}) for one in objects):
+        return replace(problem, remedy=f"{problem.remedy} with this command, followed by helm upgrade")
+    return replace(problem, command=f"{problem.command} && {kubectl} apply --server-side -f dist")
+
+
 def _without_volumes(
-    sets: Sequence[Object], claims: Sequence[Object], latest: Mapping[str, Object], delete: str, apply: str
+    sets: Sequence[Object], claims: Sequence[Object], latest: Mapping[str, Object], delete: str
 ) -> Problem | None:
     """Report the StatefulSets of which no claim has a volume, so that their claim template can be replaced."""
     stuck: dict[str, str] = {}
@@ -82,8 +90,8 @@ def _without_volumes(
     selector = f"app.kubernetes.io/part-of={part_of},{COMPONENT} in ({','.join(stuck)},create-secret)"
     return Problem(
         f"{', '.join(stuck)}: no volume yet: {next(iter(stuck.values()))}",
-        "if storage.class_name or storage.size is wrong, correct it, run kube-flask synth, and then",
-        f"{delete} statefulsets,jobs -l {shlex.quote(selector)} && {apply}",
+        "if storage.class_name or storage.size is wrong, correct it, run kube-flask synth, and start again",
+        f"{delete} statefulsets,jobs -l {shlex.quote(selector)}",
     )
 
 

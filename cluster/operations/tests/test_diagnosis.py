@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.operations.diagnosis import diagnose
+from cluster.operations.installation import HELM_RELEASE
 
 APPLY = " && kubectl apply --server-side -f dist"
 
@@ -172,3 +173,12 @@ def test_the_cause_and_the_command(objects, events, expected):
         [problem] = problems
         assert expected[0] in problem.what
         assert problem.command == expected[1]
+
+
+@pytest.mark.parametrize("case", ["wrong storage class", "a Job gave up"])
+def test_a_helm_release_gets_no_kubectl_apply(case):
+    (_, *others), events, (_, command) = CASES[case]
+    released = SET | {"metadata": SET["metadata"] | {"annotations": {HELM_RELEASE: "db"}}}
+    [problem] = diagnose([released, *others], events, "kubectl", "db")
+    assert problem.command == command.removesuffix(APPLY)
+    assert problem.remedy.endswith("followed by helm upgrade")
