@@ -6,7 +6,16 @@ from dataclasses import dataclass
 
 from cluster.oncall.activity import CLIENT, Activity, Session
 
-__all__ = ["Blocker", "Limit", "blockers", "clients", "groups", "limits_in_use", "oldest_transactions"]
+__all__ = [
+    "Blocker",
+    "Limit",
+    "blockers",
+    "clients",
+    "groups",
+    "instance_to_act_on",
+    "limits_in_use",
+    "oldest_transactions",
+]
 
 PREPARED = 0
 """The pid by which pg_blocking_pids() reports a prepared transaction."""
@@ -94,6 +103,13 @@ def blockers(sessions: Sequence[Session]) -> list[Blocker]:
                 Blocker(pid, by_pid.get(pid), _longest_first(by_pid[each] for each in sorted(behind)))
             )
     return sorted(found, key=lambda one: -len(one.waiting))
+
+
+def instance_to_act_on(activities: Sequence[Activity]) -> str | None:
+    """Return the first instance with lock waits, or else the first with clients."""
+    with_clients = [one for one in activities if groups(one.sessions)]
+    with_lock_waits = [one for one in with_clients if blockers(one.sessions)]
+    return next((one.instance.name for one in with_lock_waits or with_clients), None)
 
 
 def _behind(head: int, waiters: dict[int, set[int]]) -> set[int]:

@@ -114,7 +114,7 @@ def _show(invocation: Invocation, args: argparse.Namespace) -> int:
         else:
             paragraphs.append([f"{name} is not available: {one}"])
     paragraphs.append([*session_tables.pooler_lines(poolers)])
-    if busy := next((one.instance.name for one in activities if session_summary.groups(one.sessions)), None):
+    if busy := session_summary.instance_to_act_on(activities):
         paragraphs.append(
             [f"To end a session: {invocation.command('sessions', '--instance', busy, '--end', 'PID')}"]
         )

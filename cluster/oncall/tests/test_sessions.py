@@ -110,6 +110,20 @@ def test_the_output_is_bounded():
 
 @pytest.mark.parametrize(
     ("blocked_by", "expected"),
+    [([[], []], None), ([[], [[]]], "1"), ([[[]], [[]]], "0"), ([[[]], [[], [1]]], "1")],
+)
+def test_the_command_to_end_a_session_names_the_instance_with_lock_waits(blocked_by, expected):
+    def activity(name, waits):
+        sessions = [
+            Session(pid, role="shop", address="10.0.0.1", blocked_by=one) for pid, one in enumerate(waits, 1)
+        ]
+        return Activity(Instance(Login(Pod(str(name), ()))), sessions, [], {}, {}, 100)
+
+    assert session_summary.instance_to_act_on([activity(*one) for one in enumerate(blocked_by)]) == expected
+
+
+@pytest.mark.parametrize(
+    ("blocked_by", "expected"),
     [
         pytest.param({1: [], 2: [1], 3: [2], 4: [], 5: [4]}, {1: [2, 3], 4: [5]}, id="two queues"),
         pytest.param({1: [], 2: [], 3: [1, 2]}, {1: [3], 2: [3]}, id="a shared lock"),
