@@ -1,6 +1,5 @@
 """Policies admit the default pods, and `deploy`, `status` and `helm test` name a pod that is refused."""
 
-import re
 import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
@@ -150,16 +149,12 @@ def test_helm_test_and_the_status_name_refused_pods(shop: OtherDeployment) -> No
     names = "object.metadata.?labels[?'app.kubernetes.io/name'].orValue('')"
     rules = {"not on this list": f"!({names} in ['pgpool', 'postgres', 'create-secret'])"}
     workloads = "Deployment/pgpool", "StatefulSet/postgres", "Job/create-secret"
-
-    def names_each_workload(done: subprocess.CompletedProcess[str]) -> bool:
-        # These lines are from the controllers' reports, which `helm test` reads too. A dry run adds another one.
-        found = re.findall(r"^problem: ([\w-]+): .*not on this list", done.stdout, re.MULTILINE)
-        return all(any(name.startswith(one.partition("/")[2]) for name in found) for one in workloads)
-
     try:
         with enforced(shop.kubectl, shop.namespace, rules):
             release("install", "db", release.chart())
-            status = eventually(shop.status, names_each_workload, within=DEADLINES.healthy)
+            status = eventually(
+                shop.status, lambda done: done.stdout.count("not on this list") == 3, within=DEADLINES.healthy
+            )
             tested = said(release.run("test", "db", "--logs"), 1)
         for one in workloads:
             assert f"refuses the pods of {one}" in tested

@@ -12,7 +12,7 @@ from cluster.operations import refusals
 from cluster.operations.diagnosis import Problem
 from cluster.operations.pod_dry_run import UNCHECKED, account_of, pod_of, refusal
 
-__all__ = ["absent", "check", "explain"]
+__all__ = ["absent", "check", "explain", "merge"]
 
 Object = Mapping[str, Any]
 
@@ -44,5 +44,12 @@ def explain(stateful_set: str, pods: Sequence[str], answer: str, command: str) -
     retry = f"{command} annotate --overwrite statefulset/{stateful_set} kube-flask/retry=$(date +%s)"
     if answer and not any(re.search(words, answer) for words in UNCHECKED):
         remedy = f"{refusals.remedy(answer)}; then make Kubernetes try again at once"
-        return Problem(f"{what}, and the cluster refuses a new one: {answer}", remedy, retry)
+        what += f", and the cluster refuses a new one: {answer}"
+        return Problem(what, remedy, retry, refused=f"StatefulSet/{stateful_set}")
     return Problem(what, "if that lasts, make Kubernetes try again at once", retry)
+
+
+def merge(from_events: Sequence[Problem], from_dry_runs: Sequence[Problem]) -> list[Problem]:
+    """Return both, with each refusal once. The dry run's is kept, because an event can be an hour old."""
+    refused = {one.refused for one in from_dry_runs if one.refused}
+    return [*(one for one in from_events if one.refused not in refused), *from_dry_runs]

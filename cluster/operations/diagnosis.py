@@ -30,6 +30,8 @@ class Problem:
     remedy: str
     command: str = ""
     is_note: bool = False
+    refused: str = ""
+    """The workload, as `Kind/name`, if the problem is that the API server refuses its pods."""
 
 
 def diagnose(
@@ -124,7 +126,8 @@ def _refused_pods(workloads: Sequence[Object], latest: Mapping[str, Object]) -> 
     """Report the workloads whose pods the API server refuses, because of a policy or a quota."""
     for one in workloads:
         if message := _refusal(one, latest.get(one["metadata"]["uid"], {})):
-            yield Problem(f"{_name(one)}: {message}", refusals.remedy(message))
+            workload = f"{one['kind']}/{_name(one)}"
+            yield Problem(f"{_name(one)}: {message}", refusals.remedy(message), refused=workload)
 
 
 def _refusal(workload: Object, event: Object) -> str:

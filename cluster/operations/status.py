@@ -68,8 +68,9 @@ def problems(installation: Installation, shell: Shell) -> list[Problem]:
         no_pod = absent_pods.check(kubectl, instances, installation.kubectl_command)
     held = held_rollouts(instances, installation.kubectl_command)
     remote = remote_clients.check(installation, kubectl)
+    failed_starts = absent_pods.merge(start_problems(installation, shell), no_pod)
     # The command that corrects a failed start comes last, where the user looks for it.
-    return [*unused, *held, *absent, *remote, *start_problems(installation, shell), *no_pod]
+    return [*unused, *held, *absent, *remote, *failed_starts]
 
 
 def start_problems(installation: Installation, shell: Shell) -> list[Problem]:
