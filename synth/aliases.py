@@ -25,6 +25,7 @@ MODULES = {
     "synth.exporter": "synth.constructs.exporter",
     "synth.extensions": "synth.settings.extensions",
     "synth.failpoints": "synth.settings.failpoints",
+    "synth.files.create_secret": "synth.constructs.create_secret",
     "synth.guard": "synth.constructs.admission.immutable_settings",
     "synth.keep_data": "synth.constructs.admission.namespace_deletion",
     "synth.kube": "synth.constructs.pod",
@@ -69,6 +70,11 @@ NAMES = {
     "synth.archive.volumes": "synth.constructs.backup_config.backup_volumes",
     "synth.checks.Plain": "synth.settings.value_types.ParameterValue",
     "synth.checks.Whole": "synth.settings.value_types.IntRange",
+    "synth.checks.between": "synth.first_release.between",
+    "synth.checks.cpu": "synth.first_release.cpu",
+    "synth.checks.memory": "synth.first_release.memory",
+    "synth.checks.pattern": "synth.first_release.pattern",
+    "synth.config.PORTS": "synth.settings.ports.PORTS",
     "synth.databases.checked": "synth.settings.databases.validate_databases",
     "synth.extensions.OWN": "synth.settings.extensions.BUNDLED",
     "synth.extensions.lacking": "synth.settings.extensions.extension_error",
@@ -126,8 +132,10 @@ NAMES = {
     "synth.preloaded.absent": "synth.settings.preloaded_libraries.library_error",
     "synth.proof.add_proof": "synth.constructs.restore_test.add_restore_test",
     "synth.rollout.add_rollout_guard": "synth.constructs.admission.rollout.add_rollout_policy",
+    "synth.secret.KEYS": "synth.first_release.KEYS",
     "synth.secret.add_secret": "synth.constructs.secret_job.add_secret_job",
     "synth.store.add_store": "synth.constructs.backup_repository.add_backup_repository",
+    "synth.timing.CHILD_NODES_CHECK_S": "synth.first_release.CHILD_NODES_CHECK_S",
 }
 """Released name → its current name, for names that were renamed or moved to another module."""
 

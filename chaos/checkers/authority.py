@@ -20,7 +20,7 @@ STOOD_STILL_S = 2.0
 """A longer gap between two samples means that the node was frozen. It exceeds the recorder's query timeout."""
 
 
-def _frozen(history: HistoryIndex) -> dict[str, list[tuple[float, float]]]:
+def frozen_intervals(history: HistoryIndex) -> dict[str, list[tuple[float, float]]]:
     """Return, for each instance, the intervals in which its node was frozen and could not act or answer.
 
     They show as gaps in the samples of the recorder on that node, which keeps sampling when only the database hangs.
@@ -72,7 +72,7 @@ def deposed_answer(history: HistoryIndex) -> tuple[list[Finding], dict[str, floa
     promotion if there was no fault. Time during which the instance's node was frozen does not count. The measurement
     `deposed_s` is the longest time that a deposed primary kept answering. It is absent without a promotion.
     """
-    primaries, frozen = Primaries(history), _frozen(history)
+    primaries, frozen = Primaries(history), frozen_intervals(history)
     bound, longest, violations = history.run.bounds.get("deposed", math.inf), 0.0, []
     for member, asked, answered, what in _answers(history, primaries):
         since = primaries.deposed_since(member, asked)

@@ -90,6 +90,16 @@ class Silence:
         return self.end - self.begin
 
 
+@dataclass(frozen=True)
+class Waited:
+    """The downtime of one workload."""
+
+    silences: tuple[Silence, ...]
+    longest: Silence
+    rto: float
+    """The longest interval's seconds, counted from a fault's injection if that lies within it."""
+
+
 def by_workload(attempts: Iterable[Operation | Read]) -> dict[str, list[Operation | Read]]:
     """Group the attempts by workload, leaving out the workloads for which downtime has no meaning.
 
@@ -128,6 +138,20 @@ def silences(attempts: Sequence[Operation | Read], faults: Sequence[FaultMark]) 
     return found
 
 
+def waited(attempts: Sequence[Operation | Read], faults: Sequence[FaultMark]) -> Waited | None:
+    """Return the downtime of one workload, or None if it has no interval to measure."""
+    if not (found := silences(attempts, faults)):
+        return None
+    longest = max(found, key=lambda silence: silence.length)
+    hit = min((at for at in injections(faults) if longest.begin <= at < longest.end), default=longest.begin)
+    return Waited(tuple(found), longest, longest.end - hit)
+
+
+def bound_of(bounds: dict[str, float], gap: str, workload: str) -> float:
+    """Return a workload's own bound in seconds, or else the one for all workloads, or else infinity."""
+    return bounds.get(f"{gap}.{workload}", bounds.get(gap, math.inf))
+
+
 def gaps(history: HistoryIndex, gap: Gap) -> tuple[list[Finding], dict[str, float]]:
     """Find downtime that exceeds its bound, and return the longest downtime of every workload.
 
@@ -136,19 +160,14 @@ def gaps(history: HistoryIndex, gap: Gap) -> tuple[list[Finding], dict[str, floa
     attempts: Sequence[Operation | Read] = history.operations if gap == "write_gap" else history.reads
     figures, violations = {}, []
     present = [one for one in presences(history.faults, history.healths) if one.name not in HARMLESS]
-    bounds = history.run.bounds
-    injects = injections(history.faults)
     for workload, of_it in by_workload(attempts).items():
-        if not (found := silences(of_it, history.faults)):
+        if not (downtime := waited(of_it, history.faults)):
             continue
-        longest = max(found, key=lambda silence: silence.length)
-        figures[f"{gap}.{workload}"] = longest.length
+        figures[f"{gap}.{workload}"] = downtime.longest.length
         if history.faults:
-            # RTO counts from the fault's injection, if that lies within the interval.
-            hit = min((at for at in injects if longest.begin <= at < longest.end), default=longest.begin)
-            figures[f"rto.{workload}"] = longest.end - hit
-        bound = bounds.get(f"{gap}.{workload}", bounds.get(gap, math.inf))
-        for silence in found:
+            figures[f"rto.{workload}"] = downtime.rto
+        bound = bound_of(history.run.bounds, gap, workload)
+        for silence in downtime.silences:
             if math.isinf(silence.length):
                 violations.append(
                     f"{workload}: nothing was acknowledged any more after {history.clock(silence.begin)}"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from e2e.support.release import COMMIT, FIFTH, FOURTH, SECOND, THIRD
+from e2e.support.release import COMMIT, FIFTH, FIRST, FOURTH, SECOND, THIRD
 from synth.aliases import MODULES, NAMES
 from synth.toolchain import prepare
 
@@ -21,13 +21,15 @@ BUILD_HOOK = "kube_flask.shipped"
 
 def public_names(commit):
     """Return module → the names in its `__all__` at that commit."""
-    archive = subprocess.run(
-        ["git", "-C", ROOT, "archive", commit, *PROMISED], capture_output=True, check=False
+    git = "git", "-C", ROOT
+    paths = subprocess.run(
+        [*git, "ls-tree", "--name-only", commit, *PROMISED], capture_output=True, check=False
     )
-    if archive.returncode:
+    if paths.returncode:
         pytest.skip(f"{commit[:7]} is not in the git history")
+    archive = subprocess.check_output([*git, "archive", commit, *paths.stdout.split()])
     found = {}
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         for file in files:
             if file.name.endswith(".py") and "/tests/" not in file.name:
                 module = file.name.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
@@ -43,7 +45,9 @@ def declared(tree):
     return []
 
 
-@pytest.mark.parametrize("commit", [COMMIT, FIFTH, FOURTH, THIRD, SECOND], ids=lambda commit: commit[:7])
+@pytest.mark.parametrize(
+    "commit", [COMMIT, FIFTH, FOURTH, THIRD, SECOND, FIRST], ids=lambda commit: commit[:7]
+)
 def test_released_names_can_be_imported(commit):
     prepare()
     missing = []
