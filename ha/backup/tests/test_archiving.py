@@ -4,156 +4,25 @@ from __future__ import annotations
 
 import hashlib
 import shutil
-from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 from unittest.mock import patch
 
 import pytest
 
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.identity.copy_or_replacement import Installation, Place, Standing
-from ha.backup.identity.installation_state import InstallationState
-from ha.backup.pgbackrest import PgBackRest
+from ha.backup.identity.copy_or_replacement import Installation, Standing
+from ha.backup.tests.archiving_primary import FOUR, LINEAGE, ME, ZEROS, Primary, names, opened
 from ha.backup.wal_archiving import archiving as tested
-from ha.backup.wal_archiving.archiving import Archiving, Poll
-from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.base.process import CommandFailed
-from ha.base.tests.test_settings import backup_settings
-from ha.postgres.config.alter_system import set_altered
-from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment
 from ha.quorum.record import Epoch, Record
 from ha.tests.stand_ins import World
-
-FOUR, LINEAGE = Epoch(4), "20261218-210405-3f9c"
-ME = Installation("ours", Place("kube-flask/postgres"))
-ZEROS = hashlib.sha1(bytes(SEGMENT_BYTES)).hexdigest()
-
-
-class Noted(PgBackRest):
-    """A fake pgBackRest that records which files were archived."""
-
-    made: list[str]
-    pushed: list[str]
-    there: Stanza
-    others: tuple[Stanza, ...] = ()
-    is_away = False
-    last_checksum = ZEROS
-    history: tuple[int, tuple[Ancestor, ...]] | None = None
-    """The newest history file's timeline and content."""
-
-    def configure(self, lineage: str) -> None: ...
-
-    def create(self, lineage: str) -> None:
-        self.made.append(lineage)
-
-    def stanzas(self) -> list[Stanza]:
-        return [self.there, *self.others]
-
-    def names(self, stanza, *options, within=""):
-        return {f"{self.history[0]:08X}.history": {}} if self.history else {}
-
-    def ancestors(self, stanza, timeline):
-        return self.history[1]
-
-    def checksum(self, stanza, segment):
-        return self.last_checksum
-
-    def stored(self, stanza: Stanza, segments: Sequence[Segment]) -> list[Segment]:
-        return list(segments)
-
-    def push(self, lineage: str, file: Path) -> None:
-        if self.is_away:
-            raise CommandFailed(["pgbackrest"], 49, "ERROR: [049]: timeout")
-        self.pushed.append(file.name)
-
-
-def names(*segments: tuple[int, int]) -> list[str]:
-    """Return the file names of these segments, each given as (timeline, number)."""
-    return [Segment(number, timeline).name for timeline, number in segments]
-
-
-class Primary:
-    """One instance with WAL up to segment 5 on timeline 2, which began within segment 3."""
-
-    def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-        settings = replace(world.instance.settings, backup=backup_settings("volume"))
-        self.voter, self.answers = world.instance.voter, dict[str, NodeStatus | None]()
-        self.known: dict[str, tuple[str | None, str | None]] = {}
-        """The owner and the doubt that the database has for each lineage."""
-        self.beats = 0
-        self.status = NodeStatus("postgres-1", "standby", lsn=5 * SEGMENT_BYTES + 500)
-        self.installation = InstallationState(settings)
-        self.installation.now = ME
-        self.tool = Noted(settings)
-        monkeypatch.setattr(tested, "PgBackRest", lambda *_, **__: self.tool)
-        self.settings, self.server = settings, world.postgres
-        self.altered = world.instance.control.altered
-        self.tool.made, self.tool.pushed = [], []
-        self.tool.there = Stanza(LINEAGE, archive="17-1", last=Segment(1, 1))
-        self.look = Poll(4, 5 * SEGMENT_BYTES + 500, 2, {})
-        self.restart_agent()
-        monkeypatch.setattr(tested, "CALM_S", 0)
-        monkeypatch.setattr(world.postgres, "query", self.query)
-        self.run = settings.run
-        self.wal = settings.volume / "pgdata" / "pg_wal"
-        self.wal.mkdir(parents=True)
-        (self.wal / "00000002.history").write_text("1\t0/3000060\tno recovery target specified\n")
-        for name in names((1, 1), (1, 2), (1, 3), (2, 3), (2, 4), (2, 5)):
-            (self.wal / name).touch()
-
-    def query(
-        self, sql: str, values: tuple[Any, ...] = (), dbname: str = "postgres"
-    ) -> list[tuple[Any, ...]]:
-        self.beats += sql == tested.BEAT
-        return [(name, *row) for name, row in self.known.items()] if "SELECT lineage" in sql else []
-
-    def restart_agent(self) -> None:
-        self.archiving = Archiving(
-            self.settings,
-            self.voter,
-            self.server,
-            lambda: self.answers,
-            lambda: self.status,
-            self.installation,
-            WalRetention(self.settings.run, self.altered),
-        )
-        self.archiving._poll = lambda: self.look
-        self.archiving._lineages._record_in_database = self.note
-
-    def note(self, lineage: str, doubt: str) -> None:
-        self.known[lineage] = self.installation.now.id, doubt
-
-    def lead(self) -> None:
-        self.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
-        self.voter.primary_in_epoch = FOUR
-        self.status = replace(self.status, role="primary")
-
-    def confirm(self, lsn: int) -> None:
-        self.look = replace(self.look, lsn=lsn, flushed={"postgres-0": lsn})
-        self.status = replace(self.status, lsn=lsn)
-
-    @property
-    def kept(self) -> str:
-        """Return the wal_keep_size that the agent has set, which is empty while the default suffices."""
-        self.archiving._keep_wal()
-        file = self.run / "wal-kept.conf"
-        return file.read_text().strip() if file.exists() else ""
 
 
 @pytest.fixture
 def primary(world: World, monkeypatch: pytest.MonkeyPatch) -> Primary:
     return Primary(world, monkeypatch)
-
-
-def opened(primary: Primary, up_to: int = 6) -> None:
-    primary.lead()
-    primary.archiving.run_once()
-    primary.confirm(up_to * SEGMENT_BYTES)
-    primary.archiving.run_once()
 
 
 def fail_one_upload(primary: Primary, code: int, output: str) -> None:
@@ -291,121 +160,6 @@ def test_a_gap_before_the_last_backup_does_not_block_the_next_primary(primary: P
     assert primary.tool.pushed[1:] == names((2, 4), (2, 5))
 
 
-def test_every_instance_keeps_exactly_the_unarchived_wal(primary: Primary) -> None:
-    leader = NodeStatus("postgres-2", "primary", primary_in_epoch=Epoch(2), archived=Segment(4, 2).name)
-    primary.answers = {"postgres-2": leader, "postgres-0": None}
-    primary.archiving.run_once()
-    assert primary.kept == ""
-    primary.status = replace(primary.status, received=35 * SEGMENT_BYTES)
-    assert primary.kept == "wal_keep_size = '768MB'"
-    primary.answers = {"postgres-2": replace(leader, archived=Segment(34, 2).name)}
-    primary.archiving.run_once()
-    assert primary.kept == ""
-
-
-@pytest.mark.parametrize(
-    ("waiting", "free_mb", "line"),
-    [(1, 900, ""), (2, 900, "wal_keep_size = '256MB'"), (8, 900, "wal_keep_size = '256MB'"), (2, 90, "")],
-)
-def test_a_small_backlog_raises_a_low_value_unless_the_volume_is_nearly_full(primary, waiting, free_mb, line):
-    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: {"wal_keep_size": "0"})
-    leader = NodeStatus("postgres-2", "primary", primary_in_epoch=Epoch(2), archived=Segment(4, 2).name)
-    primary.answers = {"postgres-2": leader, "postgres-0": None}
-    primary.archiving.run_once()
-    space = {"free_bytes": free_mb << 20, "size_bytes": 1000 << 20}
-    primary.status = replace(primary.status, received=(5 + waiting) * SEGMENT_BYTES, **space)
-    assert primary.kept == line
-
-
-def altered_in_effect(primary: Primary) -> str:
-    """Return the last value in postgresql.auto.conf after one poll of the archiver."""
-    primary.archiving._keep_wal()
-    return (primary.wal.parent / "postgresql.auto.conf").read_text().splitlines()[-1].split("'")[1]
-
-
-@pytest.mark.parametrize(("own", "in_effect"), [("16MB", "768MB"), ("256MB", "768MB"), ("1GB", "1GB")])
-def test_the_archiver_itself_overrides_alter_system_also_during_a_backlog(primary, own, in_effect):
-    set_altered(primary.wal.parent, {"wal_keep_size": own})
-    opened(primary)
-    assert altered_in_effect(primary) == own
-    primary.status = replace(primary.status, lsn=26 * SEGMENT_BYTES)
-    assert altered_in_effect(primary) == in_effect
-    # ALTER SYSTEM removes the override's line too.
-    set_altered(primary.wal.parent, {"wal_keep_size": "32MB"})
-    assert altered_in_effect(primary) == "768MB"
-    assert primary.altered.values == {"wal_keep_size": "32MB"}
-
-
-def test_the_override_of_alter_system_does_not_wait_for_the_vote_lock(primary):
-    set_altered(primary.wal.parent, {"wal_keep_size": "16MB"})
-    opened(primary)
-    primary.status = replace(primary.status, lsn=26 * SEGMENT_BYTES)
-    with ThreadPoolExecutor() as upload, primary.voter.locked():
-        assert upload.submit(altered_in_effect, primary).result(timeout=30) == "16MB"
-    assert altered_in_effect(primary) == "768MB"
-
-
-def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary) -> None:
-    opened(primary)
-    primary.tool.is_away = True
-    primary.status = replace(primary.status, lsn=37 * SEGMENT_BYTES, free_bytes=11, size_bytes=100)
-    assert primary.kept == "wal_keep_size = '768MB'"
-    assert not primary.archiving.broken
-    primary.status = replace(primary.status, free_bytes=9)
-    assert primary.kept == ""
-    assert primary.archiving.broken
-    assert primary.archiving.backlog == 0
-
-
-@pytest.mark.parametrize(
-    ("declared", "free_mb_before", "is_dropped"),
-    [("32MB", 900, True), ("256MB", 900, False), pytest.param("32MB", 90, False, id="never raised")],
-)
-def test_a_backlog_that_a_low_value_does_not_keep_is_dropped_at_once(
-    primary, caplog, declared, free_mb_before, is_dropped
-):
-    values = {"wal_keep_size": declared}
-    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: values)
-    opened(primary)
-    primary.tool.is_away = True
-    space = {"free_bytes": free_mb_before << 20, "size_bytes": 1000 << 20}
-    primary.status = replace(primary.status, lsn=17 * SEGMENT_BYTES, **space)
-    assert primary.kept == ("wal_keep_size = '512MB'" if free_mb_before == 900 else "")
-    primary.status = replace(primary.status, free_bytes=90 << 20)
-    assert primary.kept == ""
-    assert primary.archiving.broken == ("dropping WAL" in caplog.text) == is_dropped
-
-
-@pytest.mark.parametrize(("waiting", "is_dropped"), [(20, False), (255, False), (256, True)])
-def test_a_backlog_that_a_high_value_keeps_is_not_dropped(primary, waiting, is_dropped):
-    values = {"wal_keep_size": "4GB"}
-    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: values)
-    opened(primary)
-    space = {"free_bytes": 900 << 20, "size_bytes": 10 << 30}
-    primary.status = replace(primary.status, lsn=(6 + waiting) * SEGMENT_BYTES, **space)
-    assert (primary.kept, primary.archiving.broken) == ("", is_dropped)
-
-
-@pytest.mark.parametrize(
-    ("free_gb", "size_gb", "present", "kept_mb", "broken"),
-    [
-        pytest.param(95, 1000, 1000, 16384, False, id="much space in bytes"),
-        pytest.param(4.5, 50, 37, 768, False, id="a burst on a nearly full volume"),
-        pytest.param(4.5, 50, 200, 256, True, id="a backlog that nears the switchover threshold"),
-        pytest.param(1, 50, 17, 256, False, id="no more than PostgreSQL keeps in any case"),
-        pytest.param(1, 50, 37, 256, True, id="below the switchover threshold"),
-    ],
-)
-def test_when_unarchived_wal_is_dropped(primary, free_gb, size_gb, present, kept_mb, broken):
-    opened(primary)
-    primary.tool.is_away = True
-    space = {"free_bytes": int(free_gb * 2**30), "size_bytes": size_gb << 30}
-    primary.status = replace(primary.status, lsn=present * SEGMENT_BYTES, **space)
-    primary.archiving.prepare()
-    line = f"wal_keep_size = '{kept_mb}MB'" if kept_mb > 256 else ""
-    assert (primary.kept, primary.archiving.broken) == (line, broken)
-
-
 def test_a_new_primary_does_not_report_the_archive_of_its_earlier_data(primary):
     primary.archiving.archived = Segment(9, 2)
     primary.lead()
@@ -450,18 +204,6 @@ def test_a_restore_ends_the_term_also_if_an_upload_has_blocked_all_the_while(pri
     assert primary.archiving.reported is None
     primary.archiving.run_once()
     assert primary.archiving.lineage == restored
-
-
-def test_the_wal_of_a_backlog_is_no_longer_kept_once_the_data_is_given_up(primary):
-    opened(primary)
-    primary.confirm(100 * SEGMENT_BYTES)
-    backlog, primary.voter.primary_in_epoch = primary.kept, None
-    primary.status = NodeStatus("postgres-1", "stopped")
-    primary.archiving.tick()
-    assert primary.kept == backlog == "wal_keep_size = '1792MB'"
-    shutil.rmtree(primary.wal)
-    primary.archiving.tick()
-    assert primary.kept == ""
 
 
 def test_a_former_primary_forgets_its_stanza(primary: Primary) -> None:
@@ -591,21 +333,6 @@ def test_a_second_writer_in_the_stanza_starts_a_new_lineage(primary):
     fail_one_upload(primary, 45, output)
     assert primary.archiving.lineage > LINEAGE
     assert "another writer" in primary.archiving.doubt
-
-
-def test_a_restarted_agent_keeps_all_wal_until_it_knows_where_the_archive_ends(primary):
-    for number in range(6, 41):
-        (primary.wal / Segment(number, 2).name).touch()
-    primary.status = replace(primary.status, lsn=40 * SEGMENT_BYTES)
-    primary.archiving.prepare()
-    assert (primary.run / "wal-kept.conf").read_text() == "wal_keep_size = '1024MB'\n"
-    assert primary.kept == "wal_keep_size = '1024MB'"
-    primary.status = replace(primary.status, lsn=60 * SEGMENT_BYTES)
-    assert primary.kept == "wal_keep_size = '1280MB'"
-    leader = NodeStatus("postgres-2", "primary", primary_in_epoch=Epoch(2), archived=Segment(59, 2).name)
-    primary.answers = {"postgres-2": leader}
-    primary.archiving.run_once()
-    assert primary.kept == ""
 
 
 def test_the_last_position_outlasts_the_primary_until_it_follows_another(primary: Primary) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.pgbackrest import PgBackRest
-from ha.backup.tests.test_archiving import LINEAGE, Primary, opened
+from ha.backup.tests.archiving_primary import LINEAGE, Primary, opened
 from ha.backup.wal_archiving.parallel_push import WINDOW, unbroken_end
 from ha.base.process import CommandFailed
 from ha.postgres.monitoring.status import NodeStatus
