@@ -12,8 +12,8 @@
   promise: Up to three simultaneous random faults lose no acknowledged write.
 - promise: PgBouncer sessions survive a drain of the primary's node, unless their pooler pod is on it.
   tests: ["e2e/test_switchover.py -m full -k documented_clients"]
-  release: "release 0.15.0, commit `d0dc0523` (2 GHz Xeon)"
-  measured: "20 drains, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 24,568 transactions. Longest wait per drain, median / p95 / maximum: 0.8 / 1.0 / 1.1 s. Outside the drains: 2.3 s"
+  release: "release 0.16.0, commit `cbae39e0` (AMD EPYC)"
+  measured: "20 drains, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 26,173 transactions. Longest wait per drain, median / p95 / maximum: 0.8 / 1.3 / 1.6 s. Outside the drains: 2.4 s"
 - promise: PgBouncer sessions survive a switchover, and the PostgreSQL rollout for a changed parameter.
   tests: ["e2e/test_switchover.py -m 'full or not full' -k \"without_client_errors or outlasts\""]
   release: "release 0.15.0, commit `d0dc0523` (2 GHz Xeon)"
@@ -24,8 +24,8 @@
   measured: "40 transactions/s. Pod killed, one run: 6 errors, longest wait 1.7 s. Node cut off, one run: 20 errors, 3.4 s"
 - promise: Two pooler pods hold 5,000 PgBouncer clients, 50 of them active.
   tests: ["e2e/test_many_clients.py -m full"]
-  release: "release 0.15.0, commit `d0dc0523` (2 GHz Xeon)"
-  measured: "14 MB per PgBouncer (11 MB idle)"
+  release: "release 0.16.0, commit `63bd437c` (AMD EPYC)"
+  measured: "12 MB per PgBouncer (10 MB idle)"
 - promise: PostgreSQL's regression and isolation tests pass through the poolers.
   tests: ["e2e/test_regression.py -m full"]
   release: "release 0.15.0, commit `d0dc0523` (2 GHz Xeon)"
