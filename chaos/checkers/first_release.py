@@ -1,6 +1,6 @@
 """The first release's public names whose successors have another interface. Only aliases.py refers to this module."""
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import chain
@@ -9,7 +9,7 @@ from typing import Any
 from chaos.checkers import history_index
 from chaos.checkers.authority import frozen_intervals
 from chaos.checkers.history_index import HistoryIndex
-from chaos.checkers.primaries import AT, Primaries, Primary
+from chaos.checkers.primaries import AT, Primaries, Primary, first_from, last_until
 from chaos.events import Event, FaultMark, Health, Operation, Read, Sample
 
 
@@ -83,18 +83,15 @@ class Accounts:
 
     def last_answer(self, moment: float) -> Sample | None:
         """Return the last answered sample up to a time."""
-        number = bisect_right(self._answers, moment, key=AT)
-        return self._answers[number - 1] if number else None
+        return last_until(self._answers, moment)
 
     def next_answer(self, moment: float) -> Sample | None:
         """Return the first answered sample from a time on."""
-        number = bisect_left(self._answers, moment, key=AT)
-        return self._answers[number] if number < len(self._answers) else None
+        return first_from(self._answers, moment)
 
     def next_look(self, moment: float) -> Sample | None:
         """Return the first sample from a time on, answered or not."""
-        number = bisect_left(self._samples, moment, key=AT)
-        return self._samples[number] if number < len(self._samples) else None
+        return first_from(self._samples, moment)
 
 
 @dataclass(frozen=True)

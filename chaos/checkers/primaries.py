@@ -33,12 +33,14 @@ class Primary:
     at: float
 
 
-def _last_until[Seen: (Sample, Primary)](seen: Sequence[Seen], moment: float) -> Seen | None:
+def last_until[Seen: (Sample, Primary)](seen: Sequence[Seen], moment: float) -> Seen | None:
+    """Return the last entry up to a time. `seen` must be sorted by time."""
     number = bisect_right(seen, moment, key=AT)
     return seen[number - 1] if number else None
 
 
-def _first_from[Seen: (Sample, Primary)](seen: Sequence[Seen], moment: float) -> Seen | None:
+def first_from[Seen: (Sample, Primary)](seen: Sequence[Seen], moment: float) -> Seen | None:
+    """Return the first entry from a time on. `seen` must be sorted by time."""
     number = bisect_left(seen, moment, key=AT)
     return seen[number] if number < len(seen) else None
 
@@ -82,7 +84,7 @@ class Primaries:
 
     def at(self, moment: float) -> Primary | None:
         """Return the primary of the highest term that had been seen by then."""
-        return _last_until(self.all, moment)
+        return last_until(self.all, moment)
 
     def is_below(self, primary: Sample) -> bool:
         """Return whether another instance had already been seen as primary in the same or a higher term."""
@@ -102,13 +104,13 @@ class Primaries:
         if newest is None or newest.member == attempt.server or attempt.server not in self._of:
             return False
         answers = self._answers[attempt.server]
-        answer = _first_from(answers, attempt.completed)
+        answer = first_from(answers, attempt.completed)
         if answer and answer.role == "primary" and self.term(answer) > newest.term:
             return False
         if isinstance(attempt, Operation):
             return True
-        was = _last_until(answers, attempt.sent)
-        then = _first_from(self._of[attempt.server], attempt.completed)
+        was = last_until(answers, attempt.sent)
+        then = first_from(self._of[attempt.server], attempt.completed)
         return bool(was and was.role == "primary" and not (then and then.role == "standby"))
 
     def deposed_since(self, member: str, moment: float) -> float | None:
