@@ -25,7 +25,7 @@ INCREASES = {
 """How much the test raises each parameter. All of them must be at least as high on a standby as on the primary."""
 NEXT_SEGMENT = "SELECT pg_logical_emit_message(true, 'test', ''), pg_switch_wal()"
 BACKLOG = 4
-"""The segments that wait for the archive: more than 16 MB, and less than the default wal_keep_size."""
+"""The segments that wait for the archive: more than 32 MB, and less than the default wal_keep_size."""
 REPLAYS = "SELECT wait_event <> 'RecoveryPause' FROM pg_stat_activity WHERE backend_type = 'startup'"
 
 
@@ -114,17 +114,17 @@ def test_a_low_wal_keep_size_loses_no_wal_while_the_backup_repository_is_down(
 ) -> None:
     pod = primary(target).name
     kept = partial(show, kubectl, pod, "wal_keep_size")
-    psql(kubectl, pod, "ALTER SYSTEM SET wal_keep_size = '16MB'", RELOAD)
+    psql(kubectl, pod, "ALTER SYSTEM SET wal_keep_size = '32MB'", RELOAD)
     try:
         kubectl("scale", "statefulset/backup", "--replicas=0")
         kubectl("wait", "pod/backup-0", "--for=delete", "--timeout=50s")
         [first] = psql(kubectl, pod, "SELECT pg_walfile_name(pg_current_wal_insert_lsn())")
         psql(kubectl, pod, *[NEXT_SEGMENT] * BACKLOG)
-        eventually(kept, lambda seen: seen != ["16MB"], within=DEADLINES.restarted)
+        eventually(kept, lambda seen: seen != ["32MB"], within=DEADLINES.restarted)
         psql(kubectl, pod, "CHECKPOINT", NEXT_SEGMENT, "CHECKPOINT")
         assert first in psql(kubectl, pod, "SELECT name FROM pg_ls_waldir()")
         kubectl("scale", "statefulset/backup", "--replicas=1")
-        eventually(kept, lambda seen: seen == ["16MB"], within=DEADLINES.healthy)
+        eventually(kept, lambda seen: seen == ["32MB"], within=DEADLINES.healthy)
         assert not backup_status(status(kubectl, pod)["nodes"])["broken"]
     finally:
         kubectl("scale", "statefulset/backup", "--replicas=1")

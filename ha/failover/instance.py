@@ -135,7 +135,9 @@ class Instance:
             self.peers.voter_statuses,
             self.control.status,
             self.installation,
-            WalRetention(settings.run, self.control.altered, lambda: self.declared.now.parameters),
+            WalRetention(
+                settings.run, self.control.altered, lambda: self.declared.now.parameters, derived.now
+            ),
             lambda: self.declared.now.backup,
         )
         self.in_place_restore = InPlaceRestore(

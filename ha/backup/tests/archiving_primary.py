@@ -80,7 +80,7 @@ class Primary:
         self.voter, self.answers = world.instance.voter, dict[str, NodeStatus | None]()
         self.known: dict[str, tuple[str | None, str | None]] = {}
         """The owner and the doubt that the database has for each lineage."""
-        self.beats = 0
+        self.beats = self.checkpoints = 0
         self.status = NodeStatus("postgres-1", "standby", lsn=5 * SEGMENT_BYTES + 500)
         self.installation = InstallationState(settings)
         self.installation.now = ME
@@ -105,6 +105,7 @@ class Primary:
         self, sql: str, values: tuple[Any, ...] = (), dbname: str = "postgres"
     ) -> list[tuple[Any, ...]]:
         self.beats += sql == tested.BEAT
+        self.checkpoints += sql == "CHECKPOINT"
         return [(name, *row) for name, row in self.known.items()] if "SELECT lineage" in sql else []
 
     def restart_agent(self) -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from ha.backup.catalog import Stanza
-from ha.backup.wal_archiving.archive_position import KEPT, end_of, histories, kept, segment_at
+from ha.backup.wal_archiving.archive_position import KEPT, at_least, end_of, histories, kept, segment_at
+from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, ancestors, segment_named
 
 BEFORE = (
@@ -48,6 +49,20 @@ def test_wal_keep_size_covers_the_backlog_and_rarely_changes() -> None:
     assert changes < 20
     assert kept(now, 2) == now
     assert kept(now, 1) == KEPT
+
+
+@pytest.mark.parametrize(
+    ("count", "waiting", "free_mb", "segments"),
+    [
+        pytest.param(KEPT, 1, 9000, 2, id="no backlog"),
+        pytest.param(KEPT, 2, 9000, KEPT, id="a small backlog"),
+        pytest.param(KEPT, 2, 600, 2, id="a small backlog on a nearly full volume"),
+        pytest.param(48, 20, 2560, 48 + 64, id="a margin for a checkpoint that does not reload"),
+        pytest.param(48, 20, 2559, 48, id="no margin that could cause a warning"),
+    ],
+)
+def test_the_lowest_wal_keep_size(count, waiting, free_mb, segments):
+    assert at_least(count, waiting, DiskSpace(free_mb << 20, 10 << 30), max_wal=32) == segments
 
 
 def test_segment_names_round_trip() -> None:

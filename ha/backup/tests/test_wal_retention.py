@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from ha.backup.wal_archiving.archive_position import KEPT
+from ha.backup.wal_archiving.archive_position import KEPT, LEAST
 from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.postgres.config.alter_system import AlterSystem, altered_settings, set_altered
 
@@ -17,9 +17,9 @@ class Configuration:
         alter_system.apply_overrides(self.declared)
         self.retention = WalRetention(folder, alter_system, lambda: self.declared)
 
-    def with_backlog(self, count, **options):
+    def with_backlog(self, count):
         """Return the value that PostgreSQL uses, which is the last one that it reads."""
-        self.retention.keep(count, **options)
+        self.retention.keep(count)
         self.retention.override_alter_system()
         text = "".join((self.folder / name).read_text() for name in ("wal-kept.conf", "postgresql.auto.conf"))
         return ["default", *self.declared.values(), *re.findall("wal_keep_size = '(.*)'", text)][-1]
@@ -45,7 +45,7 @@ def test_the_larger_value_applies_during_a_backlog_and_the_users_afterwards(
     files = Configuration(tmp_path, declared, altered)
     assert files.with_backlog(48) == during
     assert altered_settings(tmp_path).get("wal_keep_size") == altered
-    assert files.with_backlog(KEPT) == (declared or altered or "default")
+    assert files.with_backlog(LEAST) == (declared or altered or "default")
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,22 @@ def test_the_larger_value_applies_during_a_backlog_and_the_users_afterwards(
     ],
 )
 def test_a_small_backlog_raises_only_a_value_below_the_default(tmp_path, declared, altered, during):
-    assert Configuration(tmp_path, declared, altered).with_backlog(KEPT, at_least_default=True) == during
+    assert Configuration(tmp_path, declared, altered).with_backlog(KEPT) == during
+
+
+@pytest.mark.parametrize(
+    ("derived", "altered", "declared", "segments"),
+    [(None, None, None, 32), ("2GB", None, None, 128), ("2GB", "64", None, 4), ("2GB", "64", "1GB", 64)],
+)
+def test_max_wal_size_is_read_with_the_precedence_of_its_sources(
+    tmp_path, derived, altered, declared, segments
+):
+    derived, altered, declared = (
+        {"max_wal_size": one} if one else {} for one in (derived, altered, declared)
+    )
+    set_altered(tmp_path, altered)
+    retention = WalRetention(tmp_path, AlterSystem(tmp_path, None), lambda: declared, lambda: derived)
+    assert retention.max_wal_segments == segments
 
 
 def test_a_value_that_is_raised_during_a_backlog_applies_at_once(tmp_path):

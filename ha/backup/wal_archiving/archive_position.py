@@ -7,7 +7,7 @@ archiving continues with the segment in which a later backup begins. The archive
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ha.backup.catalog import Stanza
 from ha.postgres.config.wal_keep_size import KEPT
@@ -15,10 +15,12 @@ from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, history_name, segment_of
 from ha.quorum.record import Epoch
 
-__all__ = ["KEPT", "ArchiveTerm", "end_of", "histories", "kept", "must_drop", "needs_default", "segment_at"]
+__all__ = ["KEPT", "ArchiveTerm", "at_least", "end_of", "histories", "kept", "must_drop", "segment_at"]
 
 AHEAD = 8
 """The most segments that PostgreSQL is expected to write before the agent's next poll. They are kept as a margin."""
+LEAST = 2
+"""The segments that PostgreSQL always keeps. At a backup's start, a checkpoint follows a segment switch at once."""
 MIN_FREE_PERCENT = 10
 
 
@@ -62,12 +64,21 @@ def kept(now: int, waiting: int) -> int:
     return now if now >= waiting + AHEAD else KEPT * (waiting // KEPT + 2)
 
 
-def needs_default(space: DiskSpace | None, waiting: int) -> bool:
-    """Return whether PostgreSQL should keep at least KEPT segments, even if the user has set a lower wal_keep_size.
+def at_least(count: int, waiting: int, space: DiskSpace | None, max_wal: int) -> int:
+    """Return the lowest wal_keep_size in segments, given the `count` from `kept`, and max_wal_size in segments.
 
-    `kept` counts on them for a small backlog. In the worst case all of them are extra, so they need free space.
+    A checkpoint that is late, immediate or syncing does not reload the configuration (CheckpointWriteDelay), and at its
+    end removes WAL by the old value. So a backlog gets a margin for the WAL of a whole checkpoint, unless that margin
+    could cause a warning about free space.
     """
-    return waiting > 1 and not must_drop(space, 2 * KEPT)
+    if count > KEPT:
+        margin = 2 * max_wal
+        is_tight = (
+            space is not None and replace(space, free=space.free - margin * SEGMENT_BYTES).needs_warning
+        )
+        return count if is_tight else count + margin
+    # `kept` counts on KEPT segments for a small backlog. With a low wal_keep_size they are extra, and need free space.
+    return KEPT if waiting > 1 and not must_drop(space, 2 * KEPT) else LEAST
 
 
 def must_drop(space: DiskSpace | None, count: int) -> bool:

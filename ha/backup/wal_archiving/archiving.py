@@ -24,11 +24,11 @@ from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.wal_archiving.archive_position import (
     KEPT,
     ArchiveTerm,
+    at_least,
     end_of,
     histories,
     kept,
     must_drop,
-    needs_default,
     segment_at,
 )
 from ha.backup.wal_archiving.lineage_choice import LineageChoice
@@ -163,7 +163,10 @@ class Archiving:
 
     def prepare(self) -> None:
         """Before PostgreSQL starts, have it keep all of its WAL until the agent knows how much of that is archived."""
-        numbers = segments(file.name for file in self._wal.glob("*")) if self._settings.backup.on else []
+        if not self._settings.backup.on:
+            self._retention.keep(0)
+            return
+        numbers = segments(file.name for file in self._wal.glob("*"))
         self._oldest = min(numbers, default=0)
         waiting = max(numbers, default=0) - self._oldest
         space = disk_space_of(self._settings.volume) if numbers else None
@@ -171,7 +174,7 @@ class Archiving:
         # On a nearly full volume, PostgreSQL may need the space of its old WAL in order to start.
         if must_drop(space, self._kept):
             self._oldest, self._kept = 0, KEPT
-        self._retention.keep(self._kept, at_least_default=needs_default(space, waiting))
+        self._retention.keep(at_least(self._kept, waiting, space, max_wal=0))
 
     def begin_again(self, conflict: str = "") -> None:
         """Choose the lineage again, as a new primary does. With a conflict, a new lineage begins."""
@@ -302,7 +305,7 @@ class Archiving:
             # The data was given up for a restore or a standby site's copy, which has another archive.
             self.archived, self._oldest, self._seen = None, 0, 0
             # The replay of that data reads the same setting, and would keep as much WAL as the last backlog had.
-            self._set_wal_keep_size(KEPT)
+            self._set_wal_keep_size(KEPT, waiting=0)
 
     def _window(self) -> int:
         """Return how many segments may be uploaded at once. Any voting instance may have to continue the archive."""
@@ -432,18 +435,23 @@ class Archiving:
         waiting = self._waiting(self._oldest or self._seen)
         wanted = kept(self._kept, waiting)
         if wanted > KEPT and not pushing and must_drop(status.disk_space, wanted):
+            if (needed := kept(KEPT, waiting)) < self._kept:
+                # The backlog has been larger. Free the WAL that is archived by now, and decide at the next poll.
+                self._lower_to(needed, waiting)
+                return
             # The segment that is being written waits too.
             if (waiting >= KEPT or self._kept > KEPT) and not self._retention.is_kept_anyway(waiting + 1):
                 self._give_up()
                 return
             # The user's wal_keep_size applies, and nothing is lost yet.
             wanted = KEPT
-        self._set_wal_keep_size(wanted, at_least_default=needs_default(status.disk_space, waiting))
+        self._set_wal_keep_size(wanted, waiting)
 
-    def _set_wal_keep_size(self, wanted: int, *, at_least_default: bool = False) -> None:
+    def _set_wal_keep_size(self, wanted: int, waiting: int) -> None:
         # Each running upload calls this from its own thread. After a failure, the next poll tries again.
         with self._keeping, suppress(OSError):
-            if self._retention.keep(wanted, at_least_default=at_least_default):
+            max_wal = self._retention.max_wal_segments if wanted > KEPT else 0
+            if self._retention.keep(at_least(wanted, waiting, self._status().disk_space, max_wal)):
                 self._server.reload()
             self._kept = wanted
             if self._retention.lacks_override:
@@ -469,8 +477,11 @@ class Archiving:
             log.error("dropping WAL that is not archived: the volume is nearly full")
         self.is_lost, self._backing_up = self.term is not None, 0
         if self._kept > KEPT:
-            self._set_wal_keep_size(KEPT)
-            self._override_alter_system()
-            # A checkpoint removes the old WAL.
-            with suppress(psycopg2.Error):
-                self._server.query("CHECKPOINT")
+            self._lower_to(KEPT, waiting=0)
+
+    def _lower_to(self, count: int, waiting: int) -> None:
+        """Lower wal_keep_size, and have a checkpoint remove the older WAL."""
+        self._set_wal_keep_size(count, waiting)
+        self._override_alter_system()
+        with suppress(psycopg2.Error):
+            self._server.query("CHECKPOINT")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from ha.base.atomic_file import put
 from ha.postgres.config.alter_system import AlterSystem
-from ha.postgres.config.wal_keep_size import KEPT, for_backlog
+from ha.postgres.config.wal_keep_size import for_backlog, max_wal_segments
 from ha.postgres.wal.wal_names import SEGMENT_BYTES
 
 __all__ = ["WalRetention"]
@@ -17,21 +17,27 @@ FILE = "wal-kept.conf"
 
 
 class WalRetention:
-    """Configures how many segments PostgreSQL keeps. `declared` returns the current `postgres.parameters`."""
+    """Configures how many segments PostgreSQL keeps.
+
+    `declared` returns the current `postgres.parameters`, and `derived` the parameters that follow from the sizes.
+    """
 
     def __init__(
-        self, run: Path, altered: AlterSystem, declared: Callable[[], Mapping[str, str]] = dict
+        self,
+        run: Path,
+        altered: AlterSystem,
+        declared: Callable[[], Mapping[str, str]] = dict,
+        derived: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
-        self._path, self._altered, self._declared = run / FILE, altered, declared
+        self._path, self._altered, self._declared, self._derived = run / FILE, altered, declared, derived
         self._written: str | None = None
 
-    def keep(self, count: int, *, at_least_default: bool = False) -> bool:
-        """Configure `count` segments, and return whether PostgreSQL must reload. Raises OSError.
+    def keep(self, count: int) -> bool:
+        """Configure at least `count` segments, and return whether PostgreSQL must reload. Raises OSError.
 
-        A count of KEPT leaves the user's value in effect, unless that is lower and `at_least_default` is set.
         A value of ALTER SYSTEM still wins until `override_alter_system` has run.
         """
-        backlog = count * SEGMENT_BYTES if count > KEPT or at_least_default else 0
+        backlog = count * SEGMENT_BYTES
         self._altered.wal_backlog_bytes = backlog
         text = "".join(
             f"{name} = '{value}'\n" for name, value in for_backlog(backlog, self._declared()).items()
@@ -47,9 +53,14 @@ class WalRetention:
         return not for_backlog(count * SEGMENT_BYTES, {**self._altered.values, **self._declared()})
 
     @property
+    def max_wal_segments(self) -> int:
+        """The max_wal_size that is in effect, in segments."""
+        return max_wal_segments({**self._derived(), **self._altered.values, **self._declared()})
+
+    @property
     def lacks_override(self) -> bool:
-        """Whether there is a backlog, and postgresql.auto.conf may lack the override that it needs."""
-        return self._altered.wal_backlog_bytes > 0 and not self._altered.has_overrides
+        """Whether wal_keep_size is set with ALTER SYSTEM, and its override in postgresql.auto.conf may be outdated."""
+        return "wal_keep_size" in self._altered.values and not self._altered.has_overrides
 
     def override_alter_system(self) -> bool:
         """Update the override of ALTER SYSTEM now, and return whether PostgreSQL must reload. Needs the vote lock."""
