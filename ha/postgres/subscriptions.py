@@ -24,10 +24,15 @@ SELECT oid FROM pg_subscription WHERE subsynccommit = 'off' AND current_setting(
 """
 """PostgreSQL stores the value as it was spelled. Any other than the default, such as `false`, is the owner's choice."""
 UPDATE = f"""
+LOCK pg_subscription IN SHARE ROW EXCLUSIVE MODE;
 UPDATE pg_subscription SET subsynccommit = 'on' WHERE oid IN ({ASYNCHRONOUS} FOR UPDATE SKIP LOCKED)
 RETURNING subname, (SELECT datname FROM pg_database WHERE oid = subdbid)
 """
-"""Changes the same column as ALTER SUBSCRIPTION, which would need a superuser's session in each user's database."""
+"""Changes the same column as ALTER SUBSCRIPTION, which would need a superuser's session in each user's database.
+
+The lock makes a user's ALTER or DROP SUBSCRIPTION wait before it reads the row. It would otherwise fail with "tuple
+concurrently updated".
+"""
 
 Poll = Callable[[str], list[tuple[str, ...]]]
 

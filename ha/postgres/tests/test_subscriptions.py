@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from functools import partial
 
@@ -96,6 +97,20 @@ def test_only_the_default_is_changed_and_only_with_standbys(primary) -> None:
     configure(primary, "synchronous_standby_names", "*")
     make_synchronous(partial(sql, primary))
     assert dict(sql(primary, VALUES)) == chosen | {"usual": "on"}
+
+
+@pytest.mark.parametrize("statement", ["ALTER SUBSCRIPTION s SET (binary)", "DROP SUBSCRIPTION s"])
+def test_a_users_statement_succeeds_while_the_agent_changes_the_subscription(primary, statement) -> None:
+    sql(primary, IDLE.format("s", ""))
+    configure(primary, "synchronous_standby_names", "*")
+    with ThreadPoolExecutor() as user, closing(primary.connect()) as agent, agent.cursor() as cursor:
+        cursor.execute("SET synchronous_commit = local; BEGIN")
+        make_synchronous(lambda text: cursor.execute(text) or cursor.fetchall())
+        done = user.submit(sql, primary, statement)
+        await_row(primary, "SELECT FROM pg_locks WHERE NOT granted")
+        cursor.execute("COMMIT")
+        done.result(timeout=30)
+    assert sql(primary, VALUES) == ([] if "DROP" in statement else [("s", "on")])
 
 
 @pytest.mark.parametrize("statement", ["ALTER SUBSCRIPTION s RENAME TO t", "DROP SUBSCRIPTION s"])
