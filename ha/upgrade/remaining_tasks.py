@@ -74,10 +74,25 @@ WHERE installed_version <> default_version
 """
 ICU_VERSION = "SELECT pg_collation_actual_version(oid) FROM pg_collation WHERE collname = 'und-x-icu'"
 ICU_INDEXES = f"""
-SELECT DISTINCT {REINDEX} FROM pg_index JOIN pg_collation c ON c.oid = ANY (indcollation)
-WHERE 'i' = CASE collprovider WHEN 'd' THEN (SELECT datlocprovider FROM pg_database WHERE datname = current_database())
-            ELSE collprovider END
+WITH RECURSIVE icu AS (
+    SELECT c.oid FROM pg_collation c, pg_database
+    WHERE datname = current_database() AND 'i' = CASE collprovider WHEN 'd' THEN datlocprovider ELSE collprovider END
+), part (whole, type, collate_by) AS (
+    SELECT reltype, atttypid, attcollation FROM pg_class JOIN pg_attribute ON attrelid = oid WHERE attnum > 0
+    UNION ALL SELECT oid, greatest(typelem, typbasetype), typcollation FROM pg_type
+    UNION ALL SELECT unnest(ARRAY[rngtypid, rngmultitypid]), rngsubtype, rngcollation FROM pg_range
+    -- jsonb compares its strings by the database's collation, which has the OID 100.
+    UNION ALL SELECT 'jsonb'::regtype, 0, 100
+), sorted (type) AS (
+    SELECT whole FROM part WHERE collate_by IN (TABLE icu) AND whole <> 0
+    UNION SELECT whole FROM part JOIN sorted USING (type) WHERE whole <> 0
+)
+SELECT {REINDEX} FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_am am ON am.oid = relam
+WHERE indcollation::oid[] && ARRAY(TABLE icu) OR amname NOT IN ('gin', 'hash') AND EXISTS (
+    SELECT FROM pg_attribute
+    WHERE attrelid = indexrelid AND attnum <= indnkeyatts AND attcollation = 0 AND atttypid IN (TABLE sorted))
 """
+"""An index shows no collation for jsonb, or for the text in a composite type or a range, so the types are searched."""
 
 
 def _task(database: str, text: str) -> str:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ha.upgrade.remaining_tasks import text_tasks
+from ha.upgrade.remaining_tasks import icu_version, tasks_after_upgrade, text_tasks
 
 pytestmark = pytest.mark.full
 
@@ -54,3 +54,35 @@ def test_each_relation_that_pg_upgrade_warns_about_gets_a_task(server):
         "in the database libc: REFRESH MATERIALIZED VIEW public.m",
         "in the database libc: check that the rows of public.w still satisfy its constraints and partition bounds",
     ]
+
+
+SORTED = """
+CREATE TYPE pair AS (n int, t text);
+CREATE TYPE words AS RANGE (subtype = text, collation = "en-x-icu");
+CREATE DOMAIN document AS jsonb;
+CREATE TABLE s (n int, t text, d document, ds jsonb[], p pair, w words, m words_multirange, during tstzrange);
+CREATE INDEX by_text ON s (t);
+CREATE INDEX by_document ON s (d);
+CREATE INDEX by_documents ON s (ds);
+CREATE INDEX by_pair ON s (p);
+CREATE INDEX by_words ON s USING gist (w);
+CREATE INDEX by_many_words ON s (m);
+CREATE INDEX by_bytes ON s (n, t COLLATE "C", during) INCLUDE (t, d);
+CREATE INDEX by_keys ON s USING gin (d);
+"""
+
+
+@pytest.mark.parametrize(
+    ("database", "indexes"),
+    [
+        ("icu", {"text", "document", "documents", "pair", "words", "many_words"}),
+        ("libc", {"words", "many_words"}),
+    ],
+)
+def test_another_icu_needs_the_indexes_that_sort_text_inside_other_types(server, database, indexes):
+    server.run(SORTED, database)
+    prefix = f"in the database {database}: REINDEX INDEX CONCURRENTLY public.by_"
+    tasks = tasks_after_upgrade(server, "an older version")
+    assert {task.removeprefix(prefix) for task in tasks if task.startswith(prefix)} == indexes
+    assert not [task for task in tasks if "public." not in task]
+    assert tasks_after_upgrade(server, icu_version(server)) == []
