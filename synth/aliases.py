@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import sys
 from collections.abc import Sequence
-from functools import partial
+from functools import partial, wraps
 from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
 from types import ModuleType
@@ -138,6 +138,12 @@ NAMES = {
     "synth.timing.CHILD_NODES_CHECK_S": "synth.first_release.CHILD_NODES_CHECK_S",
 }
 """Released name → its current name, for names that were renamed or moved to another module."""
+ADAPTED = {
+    "synth.checks": ("name",),
+    "synth.objects": ("add_job", "agent_pod"),
+    "synth.policy": ("add_policy",),
+}
+"""Released import path → its functions that have an adapter in earlier_signatures.py."""
 
 
 class AliasFinder(MetaPathFinder, Loader):
@@ -153,6 +159,9 @@ class AliasFinder(MetaPathFinder, Loader):
         """Replace the empty module that Python created with the moved one, and let that resolve its old names."""
         moved = importlib.import_module(MODULES[module.__name__])
         vars(moved)["__getattr__"] = partial(_renamed, module.__name__)
+        for name in ADAPTED.get(module.__name__, ()):
+            present = getattr(moved, name)
+            vars(moved)[name] = wraps(present)(_resolved(f"synth.earlier_signatures.{name}")(present))
         sys.modules[module.__name__] = moved
 
 
@@ -160,5 +169,9 @@ def _renamed(released_module: str, name: str) -> Any:
     """Return the object that had this name in a released module. Raises AttributeError."""
     if (current := NAMES.get(f"{released_module}.{name}")) is None:
         raise AttributeError(f"module {MODULES[released_module]!r} has no attribute {name!r}")
-    module, _, attribute = current.rpartition(".")
+    return _resolved(current)
+
+
+def _resolved(path: str) -> Any:
+    module, _, attribute = path.rpartition(".")
     return getattr(importlib.import_module(module), attribute)

@@ -94,6 +94,16 @@ class Timing:
         return (self.reconnect_attempts - 1) * self.reconnect_interval_s
 
     @property
+    def fence_s(self) -> int:
+        """The seconds in which repmgr fenced an isolated primary. The agent does that now, with its own timeouts."""
+        return self.wal_sender_timeout_s + 1 + self.child_nodes_disconnect_s
+
+    @property
+    def pgpool_patience_s(self) -> int:
+        """The seconds for which pgpool's health check would wait for an instance. That check is disabled."""
+        return self.health_check_period_s + self.health_check_max_retries * self.health_check_retry_delay_s
+
+    @property
     def gap_bound_s(self) -> int:
         """The upper bound of the write downtime after the primary is partitioned, in seconds.
 

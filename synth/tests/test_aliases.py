@@ -2,15 +2,20 @@
 
 import ast
 import importlib
+import inspect
 import io
 import subprocess
 import tarfile
 from pathlib import Path
 
+import cdk8s
 import pytest
+from cdk8s_plus_33 import k8s
 
 from e2e.support.release import COMMIT, FIFTH, FIRST, FOURTH, SECOND, THIRD
 from synth.aliases import MODULES, NAMES
+from synth.settings import Pods, SettingsError
+from synth.settings.load import load
 from synth.toolchain import prepare
 
 ROOT = Path(__file__).parents[2]
@@ -68,8 +73,44 @@ def test_a_module_alias_is_the_moved_module_itself(released, present):
 def test_a_name_alias_is_the_renamed_object_itself(released, present):
     prepare()
     old, new = (name.rpartition(".") for name in (released, present))
-    assert getattr(importlib.import_module(old[0]), old[2]) is vars(importlib.import_module(new[0]))[new[2]]
+    found = inspect.unwrap(getattr(importlib.import_module(old[0]), old[2]))
+    assert found is vars(importlib.import_module(new[0]))[new[2]]
 
 
 def test_an_unknown_name_is_still_an_attribute_error():
     assert not hasattr(importlib.import_module("synth.checks"), "Unknown")
+
+
+def test_name_checks_a_value_as_in_the_first_release_and_is_a_type_as_in_the_others():
+    name = importlib.import_module("synth.checks").name
+    name("secret", "a.b", "a Secret")
+    with pytest.raises(SettingsError, match="the name of a Service"):
+        name("service", "a.b", "a Service", label=True)
+    assert name("a Secret", optional=True).optional
+
+
+def test_constructs_take_the_keywords_of_earlier_releases():
+    objects, policy = map(importlib.import_module, ("synth.objects", "synth.policy"))
+    settings, first, third = load(), cdk8s.Testing.chart(), cdk8s.Testing.chart()
+    same = {
+        "secret_keys": ["a"],
+        "ports": {},
+        "run": "/run",
+        "shm_size": "1Mi",
+        "unready_after_s": 9,
+        "pods": Pods(),
+    }
+    for later in ({}, {"later_keys": ["later-key"]}):
+        template = objects.agent_pod(settings, "pgpool", settings.pgpool.resources, **same, **later)
+        assert ("later-key" in repr(template)) == bool(later)
+    objects.add_job(first, settings, "seed", k8s.PodSpec(containers=[]), restarts=3)
+    objects.add_job(third, settings, "seed", k8s.PodSpec(containers=[]), Pods(), restarts=3)
+    assert [cdk8s.Testing.synth(chart)[0]["spec"]["backoffLimit"] for chart in (first, third)] == [3, 3]
+    chart = cdk8s.Testing.chart()
+    policy.add_policy(chart, settings, "mine", rules=[], right="false", sentence="'no'")
+    [validation] = cdk8s.Testing.synth(chart)[0]["spec"]["validations"]
+    assert (validation["expression"], validation["messageExpression"]) == ("false", "'no'")
+
+
+def test_the_first_releases_timing_figures():
+    assert (load().timing.fence_s, load().timing.pgpool_patience_s) == (6, 3)
