@@ -114,8 +114,9 @@ def test_a_low_wal_keep_size_loses_no_wal_while_the_backup_repository_is_down(
 ) -> None:
     pod = primary(target).name
     kept = partial(show, kubectl, pod, "wal_keep_size")
-    psql(kubectl, pod, "ALTER SYSTEM SET wal_keep_size = '32MB'", RELOAD)
+    psql(kubectl, pod, "ALTER SYSTEM SET wal_keep_size = 0", RELOAD)
     try:
+        eventually(kept, lambda seen: seen == ["32MB"], within=DEADLINES.restarted)
         kubectl("scale", "statefulset/backup", "--replicas=0")
         kubectl("wait", "pod/backup-0", "--for=delete", "--timeout=50s")
         [first] = psql(kubectl, pod, "SELECT pg_walfile_name(pg_current_wal_insert_lsn())")
