@@ -45,11 +45,11 @@ MAX_LENGTH = 400
 def failed(error: Exception) -> str:
     """Return the error in one line, without the hints that PostgreSQL and pgBackRest give after it."""
     line = _cause(error)
-    if len(line) <= MAX_LENGTH:
-        return line
-    # The output of a command that was killed at its timeout is the beginning of its result.
+    # The output of a command that was killed at its timeout is empty, or the beginning of its result.
     is_late = isinstance(error, CommandFailed) and error.code is None
-    return "the backup repository did not answer in time" if is_late else f"{line[:MAX_LENGTH]} ..."
+    if is_late and (line == str(error) or len(line) > MAX_LENGTH):
+        return "the backup repository did not answer in time"
+    return line if len(line) <= MAX_LENGTH else f"{line[:MAX_LENGTH]} ..."
 
 
 def _cause(error: Exception) -> str:

@@ -58,7 +58,8 @@ class CommandFailed(RuntimeError):
     def __init__(self, command: Sequence[str], code: int | None, output: str) -> None:
         tail = " | ".join(output.strip().splitlines()[-4:])[-2000:]
         how = "not done in time" if code is None else f"exit code {code}"
-        super().__init__(f"{Path(command[0]).name} {' '.join(command[1:3])}: {how}: {tail}")
+        program, *arguments = command[3:] if list(command[:2]) == ["nice", "-n"] else command
+        super().__init__(f"{Path(program).name} {' '.join(arguments[:2])}: {how}: {tail}")
         self.code, self.output = code, output
 
 

@@ -82,6 +82,14 @@ def test_other_errors_are_reported_unchanged() -> None:
     assert failed(CommandFailed(["pgbackrest"], 29, " \n")) == "pgbackrest : exit code 29: "
 
 
+@pytest.mark.parametrize(
+    ("code", "message"),
+    [(None, "the backup repository did not answer in time"), (-9, "pgbackrest archive-push: exit code -9: ")],
+)
+def test_a_silent_command_of_low_priority_is_not_called_nice(code, message):
+    assert failed(CommandFailed(["nice", "-n", "10", "pgbackrest", "archive-push"], code, "")) == message
+
+
 @pytest.mark.parametrize(("code", "message"), [(None, "did not answer in time"), (1, "xxx ...")])
 def test_an_error_is_short_whatever_the_command_has_printed(code, message):
     error = CommandFailed(["pgbackrest"], code, "x" * 1_000_000)
