@@ -81,6 +81,20 @@ def test_helm_test_and_status_notice_a_deleted_service_and_an_upgrade_restores_i
     release.assert_healthy()
 
 
+def test_the_advice_of_status_undoes_a_scale(release: Release) -> None:
+    release.deployment("scale", "deployment/pgpool", "--replicas=0")
+    eventually(
+        lambda: " ".join(release.deployment.status().stdout.split()),
+        lambda seen: "--force-conflicts if Helm 4" in seen,
+        within=DEADLINES.healthy,
+    )
+    forced = ["--force-conflicts"] if release("version", "--short").startswith("v4.") else []
+    if forced:
+        assert "conflict" in release.run("upgrade", "db", release.chart()).stderr
+    release("upgrade", "db", release.chart(), *forced, *WAIT)
+    release.assert_healthy()
+
+
 def test_an_upgrade_and_its_rollback_replace_pods_and_jobs(release: Release) -> None:
     first, jobs, pods = release.revision, release.names("jobs"), release.instances()
     hashed = {name for name in jobs if not name.rpartition("-")[2].isdigit()}

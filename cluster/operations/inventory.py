@@ -20,7 +20,9 @@ __all__ = ["NO_READY_POD", "Entry", "check", "compare", "is_ready"]
 Object = Mapping[str, Any]
 UNKNOWN_KIND = "the server doesn't have a resource type"
 APPLY = "apply the manifests again (kubectl apply --server-side -f dist, or helm upgrade)"
-UPGRADE = "run helm upgrade with the same chart and values"
+UPGRADE = (
+    "run helm upgrade with the same chart and values, and with --force-conflicts if Helm 4 reports a conflict"
+)
 NOT_YET_CREATED = (
     "at the first start, wait for the Job create-secret; otherwise restore it from your own copy"
 )
