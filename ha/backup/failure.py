@@ -47,7 +47,8 @@ def failed(error: Exception) -> str:
     line = _cause(error)
     # The output of a command that was killed at its timeout is empty, or the beginning of its result.
     is_late = isinstance(error, CommandFailed) and error.code is None
-    if is_late and (line == str(error) or len(line) > MAX_LENGTH):
+    is_silent = line == str(error) and line.startswith("pgbackrest ")
+    if is_late and (is_silent or len(line) > MAX_LENGTH):
         return "the backup repository did not answer in time"
     return line if len(line) <= MAX_LENGTH else f"{line[:MAX_LENGTH]} ..."
 

@@ -90,6 +90,10 @@ def test_a_silent_command_of_low_priority_is_not_called_nice(code, message):
     assert failed(CommandFailed(["nice", "-n", "10", "pgbackrest", "archive-push"], code, "")) == message
 
 
+def test_another_programs_timeout_is_not_blamed_on_the_repository():
+    assert failed(CommandFailed(["initdb"], None, "")) == "initdb : not done in time: "
+
+
 @pytest.mark.parametrize(("code", "message"), [(None, "did not answer in time"), (1, "xxx ...")])
 def test_an_error_is_short_whatever_the_command_has_printed(code, message):
     error = CommandFailed(["pgbackrest"], code, "x" * 1_000_000)
