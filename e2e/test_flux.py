@@ -26,7 +26,7 @@ UPGRADED = "postgres.parameters.work_mem=7MB", "postgres.pods.annotations.team=s
 REFUSED = "postgres.nodes=1"
 INSTANCES = "pods", "--selector=app.kubernetes.io/name=postgres", "--output=jsonpath={.items[*].metadata.uid}"
 KINDS = "statefulsets,deployments,services,configmaps,poddisruptionbudgets,cronjobs,roles,rolebindings"
-OPTIONS = {"driftDetection": {"mode": "enabled"}, "test": {"enable": True}}
+OPTIONS = {"test": {"enable": True}}
 """What a team may add to the manual's HelmRelease."""
 RUNNING = "pods", NOT_JOB_PODS, "--field-selector=status.phase=Running", "--output=name"
 

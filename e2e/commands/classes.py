@@ -114,6 +114,11 @@ ELSEWHERE = (
         },
     ),
     Elsewhere(
+        "e2e/test_gitops_commands.py",
+        "docs/how-to/delivery.md",
+        {"Sync, suspend and resume": 'tool.type("sync now"'},
+    ),
+    Elsewhere(
         "e2e/test_disaster_recovery.py",
         "docs/how-to/disaster-recovery.md",
         {"Restore into a new cluster": "operator.type(SECRETS.text)\n    operator.type(APPLY)"},

@@ -180,8 +180,8 @@ def test_a_restore_in_place_is_undone_with_every_acknowledged_write(user):
 def test_deleted_annotations_and_objects_come_back_with_an_apply(user):
     user.type("kubectl annotate namespace NAME kube-flask/platform-", {"NAME": NAMESPACE})
     user.type("kubectl annotate -f FOLDER kube-flask/platform-", {"FOLDER": "dist"})
-    user.type("kubectl -n kube-flask annotate pvc --all kube-flask/secrets-")
-    user.type("kubectl -n kube-flask delete job -l app.kubernetes.io/name=create-secret")
+    user.type("kubectl -n kube-flask annotate pvc … kube-flask/secrets-")
+    user.type("kubectl -n kube-flask delete job -l …name=create-secret")
     user.type("kubectl -n kube-flask delete networkpolicies …", says="deleted")
     user.type("kubectl apply --server-side -f dist")
 
