@@ -88,6 +88,9 @@ def test_the_advice_of_status_undoes_a_scale(release: Release) -> None:
         lambda seen: "--force-conflicts if Helm 4" in seen,
         within=DEADLINES.healthy,
     )
+    # A scale to 0 takes no ownership of the field, and another change does.
+    release("upgrade", "db", release.chart())
+    release.deployment("scale", "deployment/pgpool", "--replicas=1")
     forced = ["--force-conflicts"] if release("version", "--short").startswith("v4.") else []
     if forced:
         assert "conflict" in release.run("upgrade", "db", release.chart()).stderr
