@@ -8,10 +8,11 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 
 from chaos.clients.scheduling import at_once
+from chaos.deadlines import DEADLINES
 from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, injection_time, script
 from chaos.kube import KubeError
 from chaos.target import TargetError, wait_until
@@ -28,10 +29,14 @@ class SignalFault(ClusterFault):
     choose: Callable[[Sequence[Process]], Sequence[Process]]
     signal: str
     """KILL or STOP."""
+    _met_termination: bool = field(default=False, init=False)
 
     def inject(self) -> float:
-        """Send the signal. Raises FaultError when there is no such process within FOUND_S."""
+        """Send the signal. Raises FaultError when there is no such process, also in the pod's replacement."""
         at = wait_until(self._send, FOUND_S, self._healed)
+        if at is None and self._met_termination:
+            # A terminating primary stops repmgrd at once, and may serve for half a minute before its pod is replaced.
+            at = wait_until(self._send, DEADLINES.drained, self._healed)
         if at is None and not self._healed.is_set():
             raise FaultError(f"{self.name} found no matching process in {self.on}{self._why}")
         return at or time.monotonic()
@@ -42,9 +47,10 @@ class SignalFault(ClusterFault):
         try:
             node = self.control.node_of(self.on)
             targets = [it.pid_and_start for it in self.choose(processes_of(self.control, node, self.on))]
-            if not targets or (
-                self.signal == "STOP" and not self.register_undo(node, SIGNAL, "CONT", *targets)
-            ):
+            if not targets:
+                self._met_termination |= self.control.kube.pod(self.on).ending
+                return None
+            if self.signal == "STOP" and not self.register_undo(node, SIGNAL, "CONT", *targets):
                 return None
             before = time.monotonic()
             lines = self.control.sh(node, SIGNAL, self.signal, *targets)

@@ -8,11 +8,12 @@ import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from chaos.faults import pods as process
-from chaos.faults.control import injection_time
+from chaos.faults.control import FaultError, injection_time
 from chaos.faults.pods import PROCESSES, SIGNAL, Process, init_processes, parse
 from chaos.faults.tests.conftest import as_root, sh
 
@@ -165,3 +166,18 @@ def test_the_processes_of_a_pod_are_found_by_its_host_name() -> None:
 
 def test_a_pod_on_another_node_has_no_processes() -> None:
     assert parse(sh(PROCESSES, "kf-no-such-pod")) == []
+
+
+@pytest.mark.parametrize("is_terminating", [True, False])
+def test_a_signal_waits_for_the_replacement_of_a_terminating_pod(monkeypatch, is_terminating):
+    monkeypatch.setattr(process, "FOUND_S", 0)
+    listings = iter([[], [Process(7, 1, 1, 5, "repmgrd", "repmgrd")]])
+    monkeypatch.setattr(process, "processes_of", lambda *_: next(listings))
+    monkeypatch.setattr(process, "injection_time", lambda *_: 1.0)
+    control = Mock(**{"kube.pod.return_value.ending": is_terminating, "sh.return_value": ["sent 7"]})
+    fault = process.SignalFault(control, "repmgrd-killed", "postgres-0", choose=list, signal="KILL")
+    if is_terminating:
+        assert fault.inject() == 1.0
+    else:
+        with pytest.raises(FaultError, match="found no matching process"):
+            fault.inject()
