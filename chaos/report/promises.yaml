@@ -28,5 +28,5 @@
   measured: "12 MB per PgBouncer (10 MB idle)"
 - promise: PostgreSQL's regression and isolation tests pass through the poolers.
   tests: ["e2e/test_regression.py -m full"]
-  release: "release 0.15.0, commit `d0dc0523` (2 GHz Xeon)"
-  measured: "On 5432: 228 of 229 and 128 of 128 (one needs a locale alias). On 6432, tests without session state: 68 of 70 and 82 of 82 (another needs login triggers)"
+  release: "release 0.16.0, commits `d6ba62b2` and `e43d66c9` (AMD EPYC)"
+  measured: "On 5432: 228 of 229 and 128 of 128 (one needs a locale alias). On 6432, tests without session state: 68 of 70 and 82 of 82 (another needs login triggers). The agent may make a test's subscription synchronous, which is not counted"
