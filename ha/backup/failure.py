@@ -45,11 +45,11 @@ MAX_LENGTH = 400
 def failed(error: Exception) -> str:
     """Return the error in one line, without the hints that PostgreSQL and pgBackRest give after it."""
     line = _cause(error)
-    # The output of a command that was killed at its timeout is empty, or the beginning of its result.
-    is_late = isinstance(error, CommandFailed) and error.code is None
-    is_silent = line == str(error) and line.startswith("pgbackrest ")
-    if is_late and (is_silent or len(line) > MAX_LENGTH):
-        return "the backup repository did not answer in time"
+    if isinstance(error, CommandFailed) and error.code is None:
+        # The output of a command that was killed at its timeout is empty, or the beginning of its result.
+        is_silent = error.program == "pgbackrest" and not error.output.strip()
+        if is_silent or len(line) > MAX_LENGTH:
+            return "the backup repository did not answer in time"
     return line if len(line) <= MAX_LENGTH else f"{line[:MAX_LENGTH]} ..."
 
 
