@@ -1,12 +1,15 @@
 """The larger of a backlog and the user's wal_keep_size applies, wherever the user has set it."""
 
 import re
+from pathlib import Path
 
 import pytest
 
+import ha
 from ha.backup.wal_archiving.archive_position import KEPT, LEAST
 from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.postgres.config.alter_system import AlterSystem, altered_settings, set_altered
+from ha.postgres.config.wal_keep_size import MAX_WAL
 
 
 class Configuration:
@@ -84,3 +87,9 @@ def test_a_value_that_is_raised_during_a_backlog_applies_at_once(tmp_path):
     files.declared["wal_keep_size"] = "2GB"
     assert files.retention.keep(48)
     assert files.with_backlog(48) == "2GB"
+
+
+def test_the_defaults_are_those_of_the_configuration_template():
+    template = (Path(ha.__file__).parent / "templates" / "kube-flask.conf.j2").read_text()
+    for name, segments in (("wal_keep_size", KEPT), ("max_wal_size", MAX_WAL)):
+        assert f"\n{name} = '{segments * 16}MB'\n" in template
