@@ -90,6 +90,7 @@ def test_the_advice_of_status_undoes_a_scale(release: Release) -> None:
     )
     # A scale to 0 takes no ownership of the field, and another change does.
     release("upgrade", "db", release.chart())
+    assert release.deployment("get", "deployment/pgpool", "--output=jsonpath={.spec.replicas}") == "2"
     release.deployment("scale", "deployment/pgpool", "--replicas=1")
     forced = ["--force-conflicts"] if release("version", "--short").startswith("v4.") else []
     if forced:
