@@ -10,11 +10,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
-import yaml
 
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
-from e2e.support.argo_cd import Application, State, argo_cd
+from e2e.support.argo_cd import Application, State, argo_cd, documented_application
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.version_images import load_newest
@@ -105,14 +104,6 @@ class GitOps:
         }
 
 
-def documented_application(settings: Settings) -> Any:
-    page = (settings.root / "docs" / "how-to" / "delivery.md").read_text()
-    [text] = re.findall(r"```yaml\n(apiVersion: argoproj.io.*?)```", page, re.DOTALL)
-    manifest = yaml.safe_load(text)
-    manifest["spec"]["destination"]["namespace"] = NAMESPACE
-    return manifest
-
-
 @pytest.fixture(scope="module")
 def gitops(
     settings: Settings, kubectl: Kubectl, target: object, tmp_path_factory: pytest.TempPathFactory
@@ -124,7 +115,7 @@ def gitops(
                 OtherDeployment(settings, kubectl, folder, NAMESPACE), application, load_newest(settings)
             )
             gitops.commit()
-            application.create(documented_application(settings))
+            application.create(documented_application(NAMESPACE))
             gitops.settle()
             gitops.other.healthy_primary()
             create = "CREATE TABLE IF NOT EXISTS orders (id serial)"

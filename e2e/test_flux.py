@@ -12,6 +12,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support import flux
+from e2e.support.documented import gitops_example
 from e2e.support.flux import Flux
 from e2e.support.flux_programs import CONTROLLERS
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
@@ -42,7 +43,7 @@ class GitOps:
 
     def declare(self) -> Path:
         """Write the manual's object, and return its file."""
-        example = flux.documented(self.kind)
+        example = gitops_example(self.kind)
         example["metadata"] = {"name": "db", "namespace": self._namespace}
         if self.kind == "HelmRelease":
             example["spec"] |= OPTIONS

@@ -12,10 +12,9 @@ import pytest
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support import argo_cd, flux
-from e2e.support.documented import ROOT, CommandRunner
+from e2e.support.documented import ROOT, CommandRunner, gitops_example
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
-from e2e.test_argo_cd import documented_application
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind"), pytest.mark.no_faults]
 
@@ -56,14 +55,14 @@ def with_argo_cd(settings: Settings, kubectl: Kubectl, folder: Path) -> Iterator
             application.git("commit", "--quiet", "--message=Change the note")
             application.refresh()
 
-        application.create(documented_application(settings))
+        application.create(argo_cd.documented_application(NAMESPACE))
         names = {"-n argocd": f"-n {argo_cd.NAMESPACE}", "kube-flask": application.name}
         yield Tool("argocd", names, folder / "dist", push)
 
 
 def with_flux(settings: Settings, kubectl: Kubectl, folder: Path, kind: str) -> Iterator[Tool]:
     with flux.flux(settings, kubectl, folder) as running:
-        example, manifests, names = flux.documented(kind), folder / "dist", {}
+        example, manifests, names = gitops_example(kind), folder / "dist", {}
         if kind == "HelmRelease":
             example["metadata"]["namespace"], manifests = NAMESPACE, folder / "charts/kube-flask/templates"
             names = {"-n flux-system": f"-n {NAMESPACE}", "kustomization kube-flask": "helmrelease db"}

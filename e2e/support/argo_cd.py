@@ -18,10 +18,11 @@ from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support import argo_cd_sandbox
 from e2e.support.conda_programs import conda_programs
+from e2e.support.documented import gitops_example
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
-__all__ = ["GIT", "Application", "State", "argo_cd", "programs", "running"]
+__all__ = ["GIT", "Application", "State", "argo_cd", "documented_application", "programs", "running"]
 
 VERSION, NAMESPACE = "3.4.3", "argo-cd-test"
 KINDS = ("Application", "AppProject")
@@ -108,6 +109,13 @@ class Application:
     @property
     def _target(self) -> tuple[str, str]:
         return f"--namespace={NAMESPACE}", f"applications.argoproj.io/{self.name}"
+
+
+def documented_application(namespace: str) -> Any:
+    """Return the manual's Application, with this namespace as its destination."""
+    manifest = gitops_example("Application")
+    manifest["spec"]["destination"]["namespace"] = namespace
+    return manifest
 
 
 def programs(settings: Settings) -> Path:

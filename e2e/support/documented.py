@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
+
+import yaml
 
 from e2e.clients.page import INDENTED, parse
 
@@ -21,6 +25,7 @@ __all__ = [
     "UP",
     "CommandRunner",
     "blocks",
+    "gitops_example",
 ]
 
 ROOT = Path(__file__).parents[2]
@@ -59,6 +64,13 @@ def blocks(page: str) -> dict[str, list[str]]:
         for line in block.text.splitlines():
             if block.language == "sh" and line and not line.startswith("#"):
                 found.setdefault(heading, []).append(line)
+    return found
+
+
+def gitops_example(kind: str) -> Any:
+    """Return the manual's example of an object of Argo CD or Flux."""
+    texts = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/how-to/delivery.md").read_text(), re.DOTALL)
+    [found] = [one for one in map(yaml.safe_load, texts) if one.get("kind") == kind]
     return found
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
@@ -17,25 +16,17 @@ from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support import flux_programs
 from e2e.support.argo_cd import GIT, running
-from e2e.support.documented import ROOT
 from e2e.support.git_server import REPOSITORY, git_server
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 from ha.tests.local_postgres import free_port
 
-__all__ = ["APPLIED", "NAMESPACE", "SOURCE_API", "Flux", "State", "documented", "flux"]
+__all__ = ["APPLIED", "NAMESPACE", "SOURCE_API", "Flux", "State", "flux"]
 
 NAMESPACE, APPLIED = "flux-system", "cluster"
 SOURCE_API = "source.toolkit.fluxcd.io/v1"
 KINDS = "helmreleases,kustomizations,helmcharts,helmrepositories,gitrepositories"
 SYNCED_S = 2 * DEADLINES.healthy
-
-
-def documented(kind: str) -> Any:
-    """Return the manual's example of a Flux object."""
-    blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/how-to/delivery.md").read_text(), re.DOTALL)
-    [found] = [one for one in map(yaml.safe_load, blocks) if one.get("kind") == kind]
-    return found
 
 
 @dataclass(frozen=True)
