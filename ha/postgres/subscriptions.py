@@ -24,15 +24,12 @@ SELECT oid FROM pg_subscription WHERE subsynccommit = 'off' AND current_setting(
 """
 """PostgreSQL stores the value as it was spelled. Any other than the default, such as `false`, is the owner's choice."""
 UPDATE = f"""
-LOCK pg_subscription IN SHARE ROW EXCLUSIVE MODE;
 UPDATE pg_subscription SET subsynccommit = 'on' WHERE oid IN ({ASYNCHRONOUS} FOR UPDATE SKIP LOCKED)
 RETURNING subname, (SELECT datname FROM pg_database WHERE oid = subdbid)
 """
-"""Changes the same column as ALTER SUBSCRIPTION, which would need a superuser's session in each user's database.
-
-The lock makes a user's ALTER or DROP SUBSCRIPTION wait before it reads the row. It would otherwise fail with "tuple
-concurrently updated".
-"""
+"""Changes the same column as ALTER SUBSCRIPTION, which would need a superuser's session in each user's database."""
+LOCK = "LOCK pg_subscription IN SHARE ROW EXCLUSIVE MODE"
+"""Makes a user's ALTER or DROP SUBSCRIPTION wait, which could otherwise fail with "tuple concurrently updated"."""
 
 Poll = Callable[[str], list[tuple[str, ...]]]
 
@@ -43,10 +40,18 @@ def make_synchronous(poll: Poll) -> None:
     poll: runs statements in one transaction of a superuser, in any database, and returns the rows of the last.
     """
     try:
-        changed = poll(f"{NO_WAIT}; {UPDATE}") if poll(f"{NO_WAIT}; {ASYNCHRONOUS}") else []
+        changed = _update(poll) if poll(f"{NO_WAIT}; {ASYNCHRONOUS}") else []
     except psycopg2.errors.LockNotAvailable:
         return
     for name, database in changed:
         log.info(
             "decision set synchronous_commit = on for the subscription %r in database %r", name, database
         )
+
+
+def _update(poll: Poll) -> list[tuple[str, ...]]:
+    try:
+        return poll(f"{NO_WAIT}; {LOCK}; {UPDATE}")
+    except psycopg2.errors.LockNotAvailable:
+        # Another CREATE SUBSCRIPTION blocks the lock while it waits for its publisher. Durability comes first.
+        return poll(f"{NO_WAIT}; {UPDATE}")

@@ -113,6 +113,19 @@ def test_a_users_statement_succeeds_while_the_agent_changes_the_subscription(pri
     assert sql(primary, VALUES) == ([] if "DROP" in statement else [("s", "on")])
 
 
+def test_a_subscription_is_changed_while_another_waits_for_its_publisher(primary, publisher) -> None:
+    sql(primary, IDLE.format("first", ""))
+    configure(primary, "synchronous_standby_names", "*")
+    with ThreadPoolExecutor() as user, closing(publisher.connect()) as writer:
+        writer.cursor().execute("BEGIN; INSERT INTO orders VALUES (1)")
+        created = user.submit(subscribe, primary, publisher)
+        await_row(publisher, "SELECT FROM pg_locks WHERE NOT granted")
+        make_synchronous(partial(sql, primary))
+        assert sql(primary, VALUES) == [("first", "on")]
+        writer.cursor().execute("ROLLBACK")
+        created.result(timeout=30)
+
+
 @pytest.mark.parametrize("statement", ["ALTER SUBSCRIPTION s RENAME TO t", "DROP SUBSCRIPTION s"])
 def test_the_agent_does_not_wait_for_an_open_transaction(primary, statement) -> None:
     sql(primary, IDLE.format("s", ""))
