@@ -73,7 +73,7 @@ SELECT 'ALTER EXTENSION ' || quote_ident(name) || ' UPDATE' FROM pg_available_ex
 WHERE installed_version <> default_version
 """
 ICU_VERSION = "SELECT pg_collation_actual_version(oid) FROM pg_collation WHERE collname = 'und-x-icu'"
-ICU_INDEXES = f"""
+ICU_INDEXES = rf"""
 WITH RECURSIVE icu AS (
     SELECT c.oid FROM pg_collation c, pg_database
     WHERE datname = current_database() AND 'i' = CASE collprovider WHEN 'd' THEN datlocprovider ELSE collprovider END
@@ -81,18 +81,26 @@ WITH RECURSIVE icu AS (
     SELECT reltype, atttypid, attcollation FROM pg_class JOIN pg_attribute ON attrelid = oid WHERE attnum > 0
     UNION ALL SELECT oid, greatest(typelem, typbasetype), typcollation FROM pg_type
     UNION ALL SELECT unnest(ARRAY[rngtypid, rngmultitypid]), rngsubtype, rngcollation FROM pg_range
+    -- GiST and BRIN indexes can store any range as the type anyrange.
+    UNION ALL SELECT 'anyrange'::regtype, rngtypid, 0 FROM pg_range
     -- jsonb compares its strings by the database's collation, which has the OID 100.
     UNION ALL SELECT 'jsonb'::regtype, 0, 100
 ), sorted (type) AS (
     SELECT whole FROM part WHERE collate_by IN (TABLE icu) AND whole <> 0
     UNION SELECT whole FROM part JOIN sorted USING (type) WHERE whole <> 0
 )
-SELECT {REINDEX} FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_am am ON am.oid = relam
-WHERE indcollation::oid[] && ARRAY(TABLE icu) OR amname NOT IN ('gin', 'hash') AND EXISTS (
-    SELECT FROM pg_attribute
-    WHERE attrelid = indexrelid AND attnum <= indnkeyatts AND attcollation = 0 AND atttypid IN (TABLE sorted))
+SELECT {REINDEX} FROM pg_index WHERE indcollation::oid[] && ARRAY(TABLE icu)
+UNION SELECT {REINDEX} FROM pg_index, regexp_matches(concat(indexprs, indpred), ':inputcollid (\d+)', 'g') AS used (ids)
+WHERE ids[1]::oid = ANY (ARRAY(TABLE icu))
+UNION SELECT {REINDEX} FROM pg_index
+JOIN pg_attribute ON attrelid = indexrelid AND attnum <= indnkeyatts AND attcollation = 0
+JOIN pg_opclass o ON o.oid = indclass[attnum - 1] JOIN pg_am am ON am.oid = opcmethod
+WHERE amname <> 'hash' AND (amname <> 'gin' OR opcname = 'array_ops') AND atttypid IN (TABLE sorted)
 """
-"""An index shows no collation for jsonb, or for the text in a composite type or a range, so the types are searched."""
+"""An index shows no collation for jsonb, or for the text in a composite type or a range, so the types are searched.
+
+The three cases are a UNION, because OR would search the types again for each index.
+"""
 
 
 def _task(database: str, text: str) -> str:

@@ -67,16 +67,21 @@ CREATE INDEX by_documents ON s (ds);
 CREATE INDEX by_pair ON s (p);
 CREATE INDEX by_words ON s USING gist (w);
 CREATE INDEX by_many_words ON s (m);
+CREATE INDEX by_elements ON s USING gin (ds);
+CREATE INDEX by_bounds ON s USING gist (m);
+CREATE INDEX by_blocks ON s USING brin (w);
+CREATE INDEX by_predicate ON s (n) WHERE t < 'm';
 CREATE INDEX by_bytes ON s (n, t COLLATE "C", during) INCLUDE (t, d);
 CREATE INDEX by_keys ON s USING gin (d);
 """
+BY_RANGES = {"words", "many_words", "bounds", "blocks"}
 
 
 @pytest.mark.parametrize(
     ("database", "indexes"),
     [
-        ("icu", {"text", "document", "documents", "pair", "words", "many_words"}),
-        ("libc", {"words", "many_words"}),
+        ("icu", {"text", "document", "documents", "elements", "pair", "predicate", *BY_RANGES}),
+        ("libc", BY_RANGES),
     ],
 )
 def test_another_icu_needs_the_indexes_that_sort_text_inside_other_types(server, database, indexes):
