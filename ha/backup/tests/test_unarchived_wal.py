@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from ha.backup.tests.archiving_primary import Primary, opened
+from ha.backup.wal_archiving import archiving
 from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.postgres.config.alter_system import set_altered
 from ha.postgres.monitoring.status import NodeStatus
@@ -149,6 +150,24 @@ def test_a_backlog_is_not_dropped_because_it_has_been_larger(primary):
     primary.status = replace(primary.status, lsn=606 * SEGMENT_BYTES, free_bytes=5900 << 20)
     assert [primary.kept, primary.kept] == ["wal_keep_size = '768MB'"] * 2
     assert (primary.archiving.broken, primary.checkpoints) == (False, 1)
+
+
+@pytest.mark.parametrize(
+    ("freeing_s", "free_mb", "is_dropped"), [(300, 5900, False), (0, 5900, True), (300, 4000, True)]
+)
+def test_a_slow_checkpoint_gets_time_to_free_archived_wal(
+    primary, monkeypatch, freeing_s, free_mb, is_dropped
+):
+    monkeypatch.setattr(archiving, "FREEING_S", freeing_s)
+    opened(primary)
+    primary.status = replace(
+        primary.status, lsn=1006 * SEGMENT_BYTES, free_bytes=20 << 30, size_bytes=100 << 30
+    )
+    assert primary.kept == "wal_keep_size = '17408MB'"
+    primary.archiving.archived = Segment(1000, 2)
+    primary.status = replace(primary.status, lsn=1301 * SEGMENT_BYTES, free_bytes=free_mb << 20)
+    assert primary.kept == "wal_keep_size = '5120MB'"
+    assert (primary.kept == "", primary.archiving.broken) == (is_dropped, is_dropped)
 
 
 def test_without_backups_the_users_value_applies(primary):

@@ -63,6 +63,8 @@ CALM_S = 10.0
 PATIENCE_S = 20.0
 AGAIN_S, MAX_PAUSE_S = 5.0, 60.0
 """The first and the longest pause of the exponential back-off after a failure."""
+FREEING_S = 300.0
+"""How long the checkpoint that removes archived WAL may take. Its query is cancelled much sooner, and it goes on."""
 BEAT_AFTER = 8
 """The most WAL segments between two heartbeat transactions.
 
@@ -156,6 +158,7 @@ class Archiving:
         self._oldest = 0
         """The oldest segment in pg_wal when the agent started. It may be unarchived."""
         self._keeping = threading.Lock()
+        self._freeing_until = 0.0
         self._calm_at, self._restart = 0.0, False
         self.error, self._failure_log = "", FailureLog(log)
         self._not_before, self._succeeded_at = 0.0, time.monotonic()
@@ -434,9 +437,12 @@ class Archiving:
         self._seen = self._seen or self._present
         waiting = self._waiting(self._oldest or self._seen)
         wanted = kept(self._kept, waiting)
-        if wanted > KEPT and not pushing and must_drop(status.disk_space, wanted):
+        space = status.disk_space
+        is_freeing = time.monotonic() < self._freeing_until and space is not None and space.is_ample
+        if wanted > KEPT and not (pushing or is_freeing) and must_drop(space, wanted):
             if (needed := kept(KEPT, waiting)) < self._kept:
-                # The backlog has been larger. Free the WAL that is archived by now, and decide at the next poll.
+                # The backlog has been larger. Free the WAL that is archived by now before giving up any other.
+                self._freeing_until = time.monotonic() + FREEING_S
                 self._lower_to(needed, waiting)
                 return
             # The segment that is being written waits too.
