@@ -107,7 +107,10 @@ def test_constructs_take_the_keywords_of_earlier_releases():
     objects.add_job(third, settings, "seed", k8s.PodSpec(containers=[]), Pods(), restarts=3)
     assert [cdk8s.Testing.synth(chart)[0]["spec"]["backoffLimit"] for chart in (first, third)] == [3, 3]
     chart = cdk8s.Testing.chart()
-    policy.add_policy(chart, settings, "mine", rules=[], right="false", sentence="'no'")
+    policy.add_policy(
+        chart, settings, "mine", rules=[], right="false", sentence="'no'", namespace_as_params=True
+    )
+    assert cdk8s.Testing.synth(chart)[0]["spec"]["paramKind"]["kind"] == "Namespace"
     [validation] = cdk8s.Testing.synth(chart)[0]["spec"]["validations"]
     assert (validation["expression"], validation["messageExpression"]) == ("false", "'no'")
 
