@@ -126,7 +126,7 @@ class RestoredCluster:
         self._settings, self._shell, self._secret, self._mark_sql = settings, Shell(log), secret, mark_sql
         self._source = (*settings.kubectl, "--namespace", settings.namespace)
         self._restored = (*settings.kubectl, "--namespace", NAMESPACE)
-        self._lineage = ""
+        self._lineage, self._backed_up_at = "", 0
 
     def __enter__(self) -> RestoredCluster:
         """Take a full backup, then create the second namespace with a copy of the backup passphrase."""
@@ -134,11 +134,12 @@ class RestoredCluster:
         before = self._until(self._backup, BACKED_UP_S, f"there is no backup; {ADVICE}")["last"]
         command = [*self._source, "exec", "statefulset/postgres", "--", "ha", "backup", "--full"]
         self._until(lambda: self._shell.try_output(command), BACKED_UP_S, "no backup could be started")
-        self._lineage = self._until(
-            lambda: (status := self._backup()) and status["last"] > before and status["lineage"],
+        made = self._until(
+            lambda: (status := self._backup()) and status["last"] > before and status,
             BACKED_UP_S,
             "no backup was made",
         )
+        self._lineage, self._backed_up_at = made["lineage"], made["last"]
         # An earlier run's namespace may still be terminating, and would take the new objects with it.
         gone = ("wait", "--for=delete", f"namespace/{NAMESPACE}", f"--timeout={GONE_S:.0f}s")
         self._shell.try_output([*self._settings.kubectl, *gone], timeout_s=GONE_S + 5)
@@ -169,6 +170,11 @@ class RestoredCluster:
         if backup["lineage"] != self._lineage:
             raise RestoreFailed(
                 f"The lineage {self._lineage} was abandoned, which leaves a time without restores"
+            )
+        # So would the backup that a primary takes as soon as it has found a gap.
+        if backup["first"] > self._backed_up_at:
+            raise RestoreFailed(
+                "The WAL archive has a gap since the first backup, which leaves a time without restores"
             )
         self._restore(self._lineage, recovery_target)
         # The first statement fails until the instance has finished recovery and is primary.

@@ -84,7 +84,7 @@ def test_experiment_kills_a_primary_before_and_after_the_recovery_target() -> No
 
 
 LINEAGE = "20261218-210405-3f9c"
-BACKUP = {"lineage": LINEAGE, "last": 1, "backlog": 0}
+BACKUP = {"lineage": LINEAGE, "last": 1, "first": 1, "backlog": 0}
 STATUS = {
     "nodes": [{"name": "postgres-2", "leads": 5, "backup": BACKUP}, {"name": "postgres-0", "leads": None}]
 }
@@ -135,6 +135,15 @@ def test_recovery_target_is_marked_on_the_primary_and_restored_elsewhere(
         synthesised_settings.restore.at,
         synthesised_settings.backup.namespace,
     ) == (LINEAGE, "here", "kube-flask")
+
+
+def test_a_backup_after_a_gap_does_not_hide_it(
+    settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with RestoredCluster(settings, tmp_path / "log", lambda name: {"password": "hidden"}) as second:
+        monkeypatch.setitem(BACKUP, "first", 3)
+        with pytest.raises(RestoreFailed, match="has a gap"):
+            second.rows("here", "chaos-")
 
 
 def test_recovery_target_is_a_named_restore_point_or_a_timestamp(settings: Settings, tmp_path: Path) -> None:
