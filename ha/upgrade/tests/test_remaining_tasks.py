@@ -2,7 +2,10 @@
 
 import pytest
 
-from ha.upgrade.remaining_tasks import icu_version, tasks_after_upgrade, text_tasks
+from e2e.clients.page import sections
+from e2e.support.documented import ROOT
+from ha.upgrade.checks import query_catalog
+from ha.upgrade.remaining_tasks import ICU_INDEXES, icu_version, tasks_after_upgrade, text_tasks
 
 pytestmark = pytest.mark.full
 
@@ -91,3 +94,29 @@ def test_another_icu_needs_the_indexes_that_sort_text_inside_other_types(server,
     assert {task.removeprefix(prefix) for task in tasks if task.startswith(prefix)} == indexes
     assert not [task for task in tasks if "public." not in task]
     assert tasks_after_upgrade(server, icu_version(server)) == []
+
+
+BOOKINGS = "CREATE TABLE s (during tstzrange, CONSTRAINT by_time EXCLUDE USING gist (during WITH &&));"
+DOCUMENT_RANGES = """
+CREATE TYPE documents AS RANGE (subtype = jsonb); CREATE TABLE s (r documents); CREATE INDEX by_range ON s (r)
+"""
+
+
+@pytest.mark.parametrize(
+    ("database", "schema", "has_text"),
+    [("sorted", SORTED, True), ("documents", DOCUMENT_RANGES, True), ("bookings", BOOKINGS, False)],
+    ids=["sorted", "documents", "bookings"],
+)
+def test_the_collation_runbook_rebuilds_at_least_the_same_indexes(server, database, schema, has_text):
+    blocks = sections(ROOT / "docs/how-to/troubleshooting.md")["CollationChanged"]
+    [script] = [block.text for block in blocks if "REINDEX" in block.text]
+    server.run(f"CREATE DATABASE {database} TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'en-US'")
+    try:
+        server.run(schema, database)
+        query = script.removeprefix("\\connect shop").replace("\\gexec", "")
+        rebuilt = {statement for (statement,) in server.run(query, database)}
+        needed = {statement for (statement,) in query_catalog(server, database, ICU_INDEXES)}
+    finally:
+        server.run(f"DROP DATABASE {database}")
+    assert rebuilt >= needed
+    assert bool(rebuilt) == bool(needed) == has_text
