@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -69,7 +68,8 @@ def blocks(page: str) -> dict[str, list[str]]:
 
 def gitops_example(kind: str) -> Any:
     """Return the manual's example of an object of Argo CD or Flux."""
-    texts = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/how-to/delivery.md").read_text(), re.DOTALL)
+    page = (ROOT / "docs/how-to/delivery.md").read_text()
+    texts = [block.text for _, block in parse(page) if block and block.language == "yaml"]
     [found] = [one for one in map(yaml.safe_load, texts) if one.get("kind") == kind]
     return found
 
