@@ -5,7 +5,16 @@ from __future__ import annotations
 import pytest
 
 from ha.backup.catalog import Stanza
-from ha.backup.wal_archiving.archive_position import KEPT, at_least, end_of, histories, kept, segment_at
+from ha.backup.wal_archiving.archive_position import (
+    KEPT,
+    Retention,
+    at_least,
+    end_of,
+    histories,
+    kept,
+    next_retention,
+    segment_at,
+)
 from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, ancestors, segment_named
 
@@ -63,6 +72,25 @@ def test_wal_keep_size_covers_the_backlog_and_rarely_changes() -> None:
 )
 def test_the_lowest_wal_keep_size(count, waiting, free_mb, segments):
     assert at_least(count, waiting, DiskSpace(free_mb << 20, 10 << 30), max_wal=32) == segments
+
+
+@pytest.mark.parametrize(
+    ("now", "waiting", "free_mb", "own", "flag", "expected"),
+    [
+        pytest.param(KEPT, 300, 20000, KEPT, "", (Retention.KEEP, 320), id="enough space"),
+        pytest.param(KEPT, 8, 100, KEPT, "", (Retention.KEEP, KEPT), id="within the default"),
+        pytest.param(KEPT, 12, 100, 2, "", (Retention.KEEP, KEPT), id="never raised"),
+        pytest.param(1024, 300, 5900, KEPT, "", (Retention.LOWER, 320), id="once larger"),
+        pytest.param(320, 300, 5900, KEPT, "", (Retention.GIVE_UP, KEPT), id="nearly full"),
+        pytest.param(320, 300, 5900, 301, "", (Retention.KEEP, KEPT), id="kept anyway"),
+        pytest.param(320, 300, 100, KEPT, "is_pushing", (Retention.KEEP, 320), id="during an upload"),
+        pytest.param(320, 300, 5900, KEPT, "is_freeing", (Retention.KEEP, 320), id="during a checkpoint"),
+        pytest.param(320, 300, 4000, KEPT, "is_freeing", (Retention.GIVE_UP, KEPT), id="too full to wait"),
+    ],
+)
+def test_what_becomes_of_a_backlog(now, waiting, free_mb, own, flag, expected):
+    space, flags = DiskSpace(free_mb << 20, 100 << 30), {flag: True} if flag else {}
+    assert next_retention(now, waiting, space, lambda count: count <= own, **flags) == expected
 
 
 def test_segment_names_round_trip() -> None:

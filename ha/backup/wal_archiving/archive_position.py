@@ -6,8 +6,9 @@ archiving continues with the segment in which a later backup begins. The archive
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 
 from ha.backup.catalog import Stanza
 from ha.postgres.config.wal_keep_size import KEPT
@@ -15,7 +16,18 @@ from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, history_name, segment_of
 from ha.quorum.record import Epoch
 
-__all__ = ["KEPT", "ArchiveTerm", "at_least", "end_of", "histories", "kept", "must_drop", "segment_at"]
+__all__ = [
+    "KEPT",
+    "ArchiveTerm",
+    "Retention",
+    "at_least",
+    "end_of",
+    "histories",
+    "kept",
+    "must_drop",
+    "next_retention",
+    "segment_at",
+]
 
 AHEAD = 8
 """The most segments that PostgreSQL is expected to write before the agent's next poll. They are kept as a margin."""
@@ -62,6 +74,42 @@ def kept(now: int, waiting: int) -> int:
     if waiting <= 1:
         return KEPT
     return now if now >= waiting + AHEAD else KEPT * (waiting // KEPT + 2)
+
+
+class Retention(Enum):
+    """What an agent does with the WAL that it keeps for the archive."""
+
+    KEEP = auto()
+    LOWER = auto()
+    """Keep fewer segments, and have a checkpoint free those that are archived by now."""
+    GIVE_UP = auto()
+
+
+def next_retention(
+    now: int,
+    waiting: int,
+    space: DiskSpace | None,
+    is_kept_anyway: Callable[[int], bool],
+    *,
+    is_pushing: bool = False,
+    is_freeing: bool = False,
+) -> tuple[Retention, int]:
+    """Return the next step, and how many segments to keep instead of `now`.
+
+    is_kept_anyway: whether the user's wal_keep_size keeps that many segments. is_pushing: a segment is being read.
+    is_freeing: the checkpoint of an earlier LOWER may still be running.
+    """
+    wanted = kept(now, waiting)
+    must_wait = is_pushing or (is_freeing and space is not None and space.is_ample)
+    if wanted <= KEPT or must_wait or not must_drop(space, wanted):
+        return Retention.KEEP, wanted
+    if (needed := kept(KEPT, waiting)) < now:
+        return Retention.LOWER, needed
+    # The segment that is being written waits too.
+    if (waiting >= KEPT or now > KEPT) and not is_kept_anyway(waiting + 1):
+        return Retention.GIVE_UP, KEPT
+    # The user's wal_keep_size applies, and nothing is lost yet.
+    return Retention.KEEP, KEPT
 
 
 def at_least(count: int, waiting: int, space: DiskSpace | None, max_wal: int) -> int:

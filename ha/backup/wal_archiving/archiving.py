@@ -24,11 +24,13 @@ from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.wal_archiving.archive_position import (
     KEPT,
     ArchiveTerm,
+    Retention,
     at_least,
     end_of,
     histories,
     kept,
     must_drop,
+    next_retention,
     segment_at,
 )
 from ha.backup.wal_archiving.lineage_choice import LineageChoice
@@ -436,22 +438,22 @@ class Archiving:
             return
         self._seen = self._seen or self._present
         waiting = self._waiting(self._oldest or self._seen)
-        wanted = kept(self._kept, waiting)
-        space = status.disk_space
-        is_freeing = time.monotonic() < self._freeing_until and space is not None and space.is_ample
-        if wanted > KEPT and not (pushing or is_freeing) and must_drop(space, wanted):
-            if (needed := kept(KEPT, waiting)) < self._kept:
-                # The backlog has been larger. Free the WAL that is archived by now before giving up any other.
+        step, count = next_retention(
+            self._kept,
+            waiting,
+            status.disk_space,
+            self._retention.is_kept_anyway,
+            is_pushing=pushing,
+            is_freeing=time.monotonic() < self._freeing_until,
+        )
+        match step:
+            case Retention.KEEP:
+                self._set_wal_keep_size(count, waiting)
+            case Retention.LOWER:
                 self._freeing_until = time.monotonic() + FREEING_S
-                self._lower_to(needed, waiting)
-                return
-            # The segment that is being written waits too.
-            if (waiting >= KEPT or self._kept > KEPT) and not self._retention.is_kept_anyway(waiting + 1):
+                self._lower_to(count, waiting)
+            case Retention.GIVE_UP:
                 self._give_up()
-                return
-            # The user's wal_keep_size applies, and nothing is lost yet.
-            wanted = KEPT
-        self._set_wal_keep_size(wanted, waiting)
 
     def _set_wal_keep_size(self, wanted: int, waiting: int) -> None:
         # Each running upload calls this from its own thread. After a failure, the next poll tries again.
