@@ -85,12 +85,19 @@ def test_the_lowest_wal_keep_size(count, waiting, free_mb, segments):
         pytest.param(320, 300, 5900, 301, "", (Retention.KEEP, KEPT), id="kept anyway"),
         pytest.param(320, 300, 100, KEPT, "is_pushing", (Retention.KEEP, 320), id="during an upload"),
         pytest.param(320, 300, 5900, KEPT, "is_freeing", (Retention.KEEP, 320), id="during a checkpoint"),
-        pytest.param(320, 300, 4000, KEPT, "is_freeing", (Retention.GIVE_UP, KEPT), id="too full to wait"),
+        pytest.param(320, 300, 3000, KEPT, "is_freeing", (Retention.GIVE_UP, KEPT), id="too full to wait"),
     ],
 )
 def test_what_becomes_of_a_backlog(now, waiting, free_mb, own, flag, expected):
     space, flags = DiskSpace(free_mb << 20, 100 << 30), {flag: True} if flag else {}
     assert next_retention(now, waiting, space, lambda count: count <= own, **flags) == expected
+
+
+@pytest.mark.parametrize("size_gb", [3, 10, 20, 40, 50])
+def test_a_checkpoint_gets_time_on_a_volume_of_any_size(size_gb):
+    space = DiskSpace((size_gb << 30) // 11, size_gb << 30)
+    steps = [next_retention(320, 300, space, lambda _: False, is_freeing=one)[0] for one in (False, True)]
+    assert steps == [Retention.GIVE_UP, Retention.KEEP]
 
 
 def test_segment_names_round_trip() -> None:

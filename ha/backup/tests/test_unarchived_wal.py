@@ -153,7 +153,7 @@ def test_a_backlog_is_not_dropped_because_it_has_been_larger(primary):
 
 
 @pytest.mark.parametrize(
-    ("freeing_s", "free_mb", "is_dropped"), [(300, 5900, False), (0, 5900, True), (300, 4000, True)]
+    ("freeing_s", "free_mb", "is_dropped"), [(300, 5900, False), (0, 5900, True), (300, 3000, True)]
 )
 def test_a_slow_checkpoint_gets_time_to_free_archived_wal(
     primary, monkeypatch, freeing_s, free_mb, is_dropped

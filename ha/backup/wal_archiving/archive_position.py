@@ -100,7 +100,8 @@ def next_retention(
     is_freeing: the checkpoint of an earlier LOWER may still be running.
     """
     wanted = kept(now, waiting)
-    must_wait = is_pushing or (is_freeing and space is not None and space.is_ample)
+    # The wait ends above the switchover threshold, and below MIN_FREE_PERCENT on a volume of any size.
+    must_wait = is_pushing or (is_freeing and space is not None and 2 * space.free >= 3 * space.bound)
     if wanted <= KEPT or must_wait or not must_drop(space, wanted):
         return Retention.KEEP, wanted
     if (needed := kept(KEPT, waiting)) < now:
