@@ -23,8 +23,13 @@ ASYNCHRONOUS = """
 SELECT oid FROM pg_subscription WHERE subsynccommit = 'off' AND current_setting('synchronous_standby_names') <> ''
 """
 """PostgreSQL stores the value as it was spelled. Any other than the default, such as `false`, is the owner's choice."""
+BEING_ALTERED = (
+    "SELECT objid FROM pg_locks WHERE classid = 'pg_subscription'::regclass AND mode = 'AccessExclusiveLock'"
+)
+"""An ALTER SUBSCRIPTION that waits for the publisher has read its row, and fails if that changes meanwhile."""
 UPDATE = f"""
-UPDATE pg_subscription SET subsynccommit = 'on' WHERE oid IN ({ASYNCHRONOUS} FOR UPDATE SKIP LOCKED)
+UPDATE pg_subscription SET subsynccommit = 'on'
+WHERE oid IN ({ASYNCHRONOUS} AND oid NOT IN ({BEING_ALTERED}) FOR UPDATE SKIP LOCKED)
 RETURNING subname, (SELECT datname FROM pg_database WHERE oid = subdbid)
 """
 """Changes the same column as ALTER SUBSCRIPTION, which would need a superuser's session in each user's database."""

@@ -126,6 +126,21 @@ def test_a_subscription_is_changed_while_another_waits_for_its_publisher(primary
         created.result(timeout=30)
 
 
+def test_a_users_statement_succeeds_although_it_waits_for_the_publisher(primary, publisher) -> None:
+    sql(publisher, "CREATE PUBLICATION second")
+    subscribe(primary, publisher)
+    configure(primary, "synchronous_standby_names", "*")
+    with ThreadPoolExecutor() as user, closing(publisher.connect()) as blocker:
+        blocker.cursor().execute("BEGIN; LOCK pg_publication")
+        altered = user.submit(sql, primary, "ALTER SUBSCRIPTION s ADD PUBLICATION second")
+        await_row(publisher, "SELECT FROM pg_locks WHERE NOT granted")
+        make_synchronous(partial(sql, primary))
+        blocker.cursor().execute("ROLLBACK")
+        altered.result(timeout=30)
+    make_synchronous(partial(sql, primary))
+    assert sql(primary, VALUES) == [("s", "on")]
+
+
 @pytest.mark.parametrize("statement", ["ALTER SUBSCRIPTION s RENAME TO t", "DROP SUBSCRIPTION s"])
 def test_the_agent_does_not_wait_for_an_open_transaction(primary, statement) -> None:
     sql(primary, IDLE.format("s", ""))
