@@ -92,6 +92,10 @@ WITH RECURSIVE icu AS (
 SELECT {REINDEX} FROM pg_index WHERE indcollation::oid[] && ARRAY(TABLE icu)
 UNION SELECT {REINDEX} FROM pg_index, regexp_matches(concat(indexprs, indpred), ':inputcollid (\d+)', 'g') AS used (ids)
 WHERE ids[1]::oid = ANY (ARRAY(TABLE icu))
+UNION SELECT {REINDEX} FROM pg_index JOIN pg_depend ON (classid, objid) = ('pg_class'::regclass, indexrelid)
+JOIN pg_attribute ON (refclassid, refobjid, refobjsubid) = ('pg_class'::regclass, attrelid, attnum)
+WHERE num_nonnulls(indexprs, indpred) > 0 AND attcollation = ANY (ARRAY(TABLE icu) || 0::oid) AND atttypid IN (
+    TABLE sorted UNION SELECT oid FROM pg_type WHERE typcollation <> 0)
 UNION SELECT {REINDEX} FROM pg_index
 JOIN pg_attribute ON attrelid = indexrelid AND attnum <= indnkeyatts AND attcollation = 0
 JOIN pg_opclass o ON o.oid = indclass[attnum - 1] JOIN pg_am am ON am.oid = opcmethod
@@ -99,7 +103,8 @@ WHERE amname <> 'hash' AND (amname <> 'gin' OR opcname = 'array_ops') AND atttyp
 """
 """An index shows no collation for jsonb, or for the text in a composite type or a range, so the types are searched.
 
-The three cases are a UNION, because OR would search the types again for each index.
+An expression or a predicate counts if it uses such a column. The cases are a UNION, because OR would
+search the types again for each index.
 """
 
 

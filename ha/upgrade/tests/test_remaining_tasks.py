@@ -74,6 +74,9 @@ CREATE INDEX by_elements ON s USING gin (ds);
 CREATE INDEX by_bounds ON s USING gist (m);
 CREATE INDEX by_blocks ON s USING brin (w);
 CREATE INDEX by_predicate ON s (n) WHERE t < 'm';
+CREATE INDEX by_row ON s (n) WHERE (t, n) < ('m', 1);
+CREATE INDEX by_filter ON s (n) WHERE d > '"m"';
+CREATE INDEX by_number ON s (n) WHERE n > 0;
 CREATE INDEX by_bytes ON s (n, t COLLATE "C", during) INCLUDE (t, d);
 CREATE INDEX by_keys ON s USING gin (d);
 """
@@ -83,7 +86,10 @@ BY_RANGES = {"words", "many_words", "bounds", "blocks"}
 @pytest.mark.parametrize(
     ("database", "indexes"),
     [
-        ("icu", {"text", "document", "documents", "elements", "pair", "predicate", *BY_RANGES}),
+        (
+            "icu",
+            {"text", "document", "documents", "elements", "pair", "predicate", "row", "filter", *BY_RANGES},
+        ),
         ("libc", BY_RANGES),
     ],
 )
