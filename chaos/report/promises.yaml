@@ -16,12 +16,12 @@
   measured: "20 drains, 200 sessions of psql, Django, SQLAlchemy, JDBC and Node: 0 errors in 26,173 transactions. Longest wait per drain, median / p95 / maximum: 0.8 / 1.3 / 1.6 s. Outside the drains: 2.4 s"
 - promise: PgBouncer sessions survive a switchover, and the PostgreSQL rollout for a changed parameter.
   tests: ["e2e/test_switchover.py -m 'full or not full' -k \"without_client_errors or outlasts\""]
-  release: "release 0.15.0, commit `d0dc0523` (2 GHz Xeon)"
-  measured: "One run each, 200 sessions: 0 errors. Longest wait 2.3 s, or 4.5 s when a long transaction had to be terminated"
+  release: "release 0.16.0, commit `5ae935d5` (AMD EPYC)"
+  measured: "One run each, 200 sessions: 0 errors. Longest wait 1.1 s, or 3.2 s when a long transaction had to be terminated"
 - promise: In a failover, PgBouncer clients do not queue behind connections to the failed primary.
   tests: ["e2e/test_switchover.py -m 'full or not full' -k \"lost_primary or node_that_is_cut_off\""]
-  release: "release 0.15.0, commit `d0dc0523` (2 GHz Xeon)"
-  measured: "40 transactions/s. Pod killed, one run: 6 errors, longest wait 1.7 s. Node cut off, one run: 20 errors, 3.4 s"
+  release: "release 0.16.0, commit `5ae935d5` (AMD EPYC)"
+  measured: "40 transactions/s. Pod killed, one run: 4 errors, longest wait 1.3 s. Node cut off, one run: 19 errors, 3.5 s"
 - promise: Two pooler pods hold 5,000 PgBouncer clients, 50 of them active.
   tests: ["e2e/test_many_clients.py -m full"]
   release: "release 0.16.0, commit `63bd437c` (AMD EPYC)"
