@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -25,7 +25,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-postgres-nodes
 spec:
   failurePolicy: Fail
@@ -68,7 +68,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-postgres-nodes
 spec:
   matchResources:
@@ -90,7 +90,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-postgres-shrink
 spec:
   failurePolicy: Fail
@@ -141,7 +141,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-postgres-shrink
 spec:
   matchResources:
@@ -170,7 +170,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-domain-and-site
 spec:
   failurePolicy: Fail
@@ -223,7 +223,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-domain-and-site
 spec:
   matchResources:
@@ -252,7 +252,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-postgres-version
 spec:
   failurePolicy: Fail
@@ -303,7 +303,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-postgres-version
 spec:
   matchResources:
@@ -332,7 +332,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-new-site
 spec:
   failurePolicy: Fail
@@ -386,7 +386,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-new-site
 spec:
   matchResources:
@@ -415,7 +415,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-storage
 spec:
   failurePolicy: Fail
@@ -459,7 +459,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-storage
 spec:
   matchResources:
@@ -488,7 +488,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-tls-mode
 spec:
   failurePolicy: Fail
@@ -536,7 +536,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-tls-mode
 spec:
   matchResources:
@@ -558,7 +558,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-postgres-scale
 spec:
   failurePolicy: Fail
@@ -591,7 +591,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-postgres-scale
 spec:
   matchResources:
@@ -613,7 +613,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-one-platform
 spec:
   failurePolicy: Fail
@@ -718,7 +718,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-one-platform
 spec:
   matchResources:
@@ -740,7 +740,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-keeps-data
 webhooks:
   - admissionReviewVersions:
@@ -781,7 +781,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-keeps-data
 spec:
   failurePolicy: Fail
@@ -825,7 +825,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-keeps-data
 spec:
   matchResources:
@@ -850,7 +850,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: primary-last
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: primary-last
   namespace: kube-flask
 rules:
@@ -877,7 +877,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: primary-last
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: primary-last
   namespace: kube-flask
 roleRef:
@@ -900,7 +900,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-primary-last
 spec:
   failurePolicy: Ignore
@@ -942,7 +942,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-primary-last
 spec:
   matchResources:
@@ -964,7 +964,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: rollouts-wait
   namespace: kube-flask
 rules:
@@ -992,7 +992,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: rollouts-wait
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: rollouts-wait
   namespace: kube-flask
 roleRef:
@@ -1015,7 +1015,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-rollouts-wait
 spec:
   failurePolicy: Ignore
@@ -1057,7 +1057,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-rollouts-wait
 spec:
   matchResources:
@@ -1079,7 +1079,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-secret-copies
 spec:
   failurePolicy: Fail
@@ -1140,7 +1140,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-secret-copies
 spec:
   policyName: kube-flask-secret-copies
@@ -1158,7 +1158,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-agents-pod-status
 spec:
   failurePolicy: Fail
@@ -1206,7 +1206,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-agents-pod-status
 spec:
   matchResources:
@@ -1228,7 +1228,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-unreachable-pods
 spec:
   failurePolicy: Ignore
@@ -1277,7 +1277,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-unreachable-pods
 spec:
   matchResources:
@@ -1299,7 +1299,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: unreachable-pods
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: unreachable-pods
   namespace: kube-flask
 rules:
@@ -1327,7 +1327,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: unreachable-pods
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: unreachable-pods
   namespace: kube-flask
 roleRef:

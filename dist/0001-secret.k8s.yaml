@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: create-secret
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: create-secret
   namespace: kube-flask
 rules:
@@ -103,7 +103,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: create-secret
   namespace: kube-flask
 roleRef:
@@ -126,7 +126,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: create-secret
   namespace: kube-flask
 data:
@@ -613,8 +613,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
-  name: create-secret-14354cadf9
+    app.kubernetes.io/version: 0.17.0
+  name: create-secret-cce6e723fb
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -659,7 +659,7 @@ spec:
             - read-token
             - repmgr-password
             - todo-password
-          image: kube-flask/todo:0.16.0
+          image: kube-flask/todo:0.17.0
           imagePullPolicy: Never
           name: create-secret
           resources:
@@ -726,7 +726,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: certificates
   namespace: kube-flask
 ---
@@ -741,7 +741,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: certificates
   namespace: kube-flask
 rules:
@@ -775,8 +775,8 @@ rules:
   - apiGroups:
       - batch
     resourceNames:
-      - certificates-f31fd1c2ea
-      - certificates-6429e3b567
+      - certificates-5068a07642
+      - certificates-cafc829376
     resources:
       - jobs
     verbs:
@@ -794,7 +794,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: certificates
   namespace: kube-flask
 roleRef:
@@ -817,8 +817,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
-  name: certificates-f31fd1c2ea
+    app.kubernetes.io/version: 0.17.0
+  name: certificates-5068a07642
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -884,7 +884,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['batch.kubernetes.io/job-name']
-          image: kube-flask/postgres:0.16.0
+          image: kube-flask/postgres:0.17.0
           imagePullPolicy: Never
           name: certificates
           resources:
@@ -944,8 +944,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
-  name: certificates-6429e3b567
+    app.kubernetes.io/version: 0.17.0
+  name: certificates-cafc829376
   namespace: kube-flask
 spec:
   backoffLimit: 10
@@ -1011,7 +1011,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['batch.kubernetes.io/job-name']
-          image: kube-flask/postgres:0.16.0
+          image: kube-flask/postgres:0.17.0
           imagePullPolicy: Never
           name: certificates
           resources:
@@ -1071,7 +1071,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: certificates
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: certificates
   namespace: kube-flask
 spec:
@@ -1136,7 +1136,7 @@ spec:
                 - "*.postgres-reader.kube-flask.svc"
                 - "*.postgres-reader.kube-flask"
                 - "*.postgres-reader"
-              image: kube-flask/postgres:0.16.0
+              image: kube-flask/postgres:0.17.0
               imagePullPolicy: Never
               name: certificates
               resources:

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: postgres
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: postgres
   namespace: kube-flask
 rules:
@@ -128,7 +128,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: postgres
   namespace: kube-flask
 roleRef:
@@ -157,7 +157,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: kube-flask
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
     kube-flask/nodes: "3"
     kube-flask/resizable: "true"
   name: ha
@@ -275,7 +275,7 @@ data:
       }
     }
   inventory.json: |
-    [{"kind": "Namespace", "group": "", "name": "kube-flask"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingWebhookConfiguration", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "ServiceAccount", "group": "", "name": "create-secret"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "ConfigMap", "group": "", "name": "create-secret"}, {"kind": "Job", "group": "batch", "name": "create-secret-14354cadf9"}, {"kind": "ServiceAccount", "group": "", "name": "certificates"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "Job", "group": "batch", "name": "certificates-f31fd1c2ea"}, {"kind": "Job", "group": "batch", "name": "certificates-6429e3b567"}, {"kind": "CronJob", "group": "batch", "name": "certificates"}, {"kind": "ServiceAccount", "group": "", "name": "postgres"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "ConfigMap", "group": "", "name": "ha"}, {"kind": "Service", "group": "", "name": "postgres", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "postgres"}, {"kind": "StatefulSet", "group": "apps", "name": "postgres", "pods": true}, {"kind": "ServiceAccount", "group": "", "name": "pgpool"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "Service", "group": "", "name": "pgpool", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-peers", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-rw", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-ro", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-external", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "pgpool"}, {"kind": "Deployment", "group": "apps", "name": "pgpool", "pods": true}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-jobs"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-postgres"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-pgpool"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-backup"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-todo"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-exporter"}, {"kind": "Job", "group": "batch", "name": "migrate-a8446cf651"}, {"kind": "Service", "group": "", "name": "todo", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "todo"}, {"kind": "Deployment", "group": "apps", "name": "todo", "pods": true}]
+    [{"kind": "Namespace", "group": "", "name": "kube-flask"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingWebhookConfiguration", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "ServiceAccount", "group": "", "name": "create-secret"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "ConfigMap", "group": "", "name": "create-secret"}, {"kind": "Job", "group": "batch", "name": "create-secret-cce6e723fb"}, {"kind": "ServiceAccount", "group": "", "name": "certificates"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "Job", "group": "batch", "name": "certificates-5068a07642"}, {"kind": "Job", "group": "batch", "name": "certificates-cafc829376"}, {"kind": "CronJob", "group": "batch", "name": "certificates"}, {"kind": "ServiceAccount", "group": "", "name": "postgres"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "ConfigMap", "group": "", "name": "ha"}, {"kind": "Service", "group": "", "name": "postgres", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "postgres"}, {"kind": "StatefulSet", "group": "apps", "name": "postgres", "pods": true}, {"kind": "ServiceAccount", "group": "", "name": "pgpool"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "Service", "group": "", "name": "pgpool", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-peers", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-rw", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-ro", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-external", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "pgpool"}, {"kind": "Deployment", "group": "apps", "name": "pgpool", "pods": true}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-jobs"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-postgres"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-pgpool"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-backup"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-todo"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-exporter"}, {"kind": "Job", "group": "batch", "name": "migrate-882475a8b3"}, {"kind": "Service", "group": "", "name": "todo", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "todo"}, {"kind": "Deployment", "group": "apps", "name": "todo", "pods": true}]
 ---
 apiVersion: v1
 kind: Service
@@ -288,7 +288,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: postgres
   namespace: kube-flask
 spec:
@@ -316,7 +316,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: postgres
   namespace: kube-flask
 spec:
@@ -342,7 +342,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
     kube-flask/nodes: "3"
     kube-flask/resizable: "true"
   name: postgres
@@ -389,7 +389,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          image: kube-flask/postgres:0.16.0
+          image: kube-flask/postgres:0.17.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6
@@ -471,7 +471,7 @@ spec:
             - cp
             - /etc/hosts
             - /hosts/hosts
-          image: kube-flask/postgres:0.16.0
+          image: kube-flask/postgres:0.17.0
           imagePullPolicy: Never
           name: hosts
           resources:

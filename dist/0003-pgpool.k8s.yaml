@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool
   namespace: kube-flask
 ---
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool
   namespace: kube-flask
 rules:
@@ -76,7 +76,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool
   namespace: kube-flask
 roleRef:
@@ -99,7 +99,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -132,7 +132,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool-peers
   namespace: kube-flask
 spec:
@@ -157,7 +157,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool-rw
   namespace: kube-flask
 spec:
@@ -187,7 +187,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool-ro
   namespace: kube-flask
 spec:
@@ -211,7 +211,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool-external
   namespace: kube-flask
 spec:
@@ -241,7 +241,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -263,7 +263,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: pgpool
   namespace: kube-flask
 spec:
@@ -311,7 +311,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          image: kube-flask/pgpool:0.16.0
+          image: kube-flask/pgpool:0.17.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6
@@ -395,7 +395,7 @@ spec:
             - cp
             - /etc/hosts
             - /hosts/hosts
-          image: kube-flask/pgpool:0.16.0
+          image: kube-flask/pgpool:0.17.0
           imagePullPolicy: Never
           name: hosts
           resources:

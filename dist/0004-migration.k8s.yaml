@@ -9,8 +9,8 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: migrate
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
-  name: migrate-a8446cf651
+    app.kubernetes.io/version: 0.17.0
+  name: migrate-882475a8b3
   namespace: kube-flask
 spec:
   backoffLimit: 60
@@ -39,7 +39,7 @@ spec:
               value: postgresql+psycopg2://todo@pgpool-rw.kube-flask.svc.cluster.local:5432/todo?sslmode=prefer
             - name: TODO_PASSWORD_FILE
               value: /etc/kube-flask/secrets/todo-password
-          image: kube-flask/todo:0.16.0
+          image: kube-flask/todo:0.17.0
           imagePullPolicy: Never
           name: migrate
           resources:

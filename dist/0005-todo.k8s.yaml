@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: todo
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: todo
   namespace: kube-flask
 spec:
@@ -33,7 +33,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: todo
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: todo
   namespace: kube-flask
 spec:
@@ -55,7 +55,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: todo
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: todo
   namespace: kube-flask
 spec:
@@ -120,7 +120,7 @@ spec:
               value: pgpool=pgpool-peers.kube-flask.svc.cluster.local:8008
             - name: TODO_CLUSTER_TOKEN_FILE
               value: /etc/kube-flask/secrets/read-token
-          image: kube-flask/todo:0.16.0
+          image: kube-flask/todo:0.17.0
           imagePullPolicy: Never
           livenessProbe:
             failureThreshold: 6

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: jobs
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-jobs
   namespace: kube-flask
 spec:
@@ -38,7 +38,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: postgres
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-postgres
   namespace: kube-flask
 spec:
@@ -59,7 +59,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: pgpool
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-pgpool
   namespace: kube-flask
 spec:
@@ -80,7 +80,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: backup
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-backup
   namespace: kube-flask
 spec:
@@ -101,7 +101,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: todo
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-todo
   namespace: kube-flask
 spec:
@@ -122,7 +122,7 @@ metadata:
     app.kubernetes.io/managed-by: kube-flask
     app.kubernetes.io/name: exporter
     app.kubernetes.io/part-of: kube-flask
-    app.kubernetes.io/version: 0.16.0
+    app.kubernetes.io/version: 0.17.0
   name: kube-flask-exporter
   namespace: kube-flask
 spec:

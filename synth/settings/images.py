@@ -16,7 +16,7 @@ from synth.settings.versions import tag_suffix
 
 __all__ = ["RELEASE", "Images", "Tags", "is_for_other_major"]
 
-RELEASE = "0.16.0"
+RELEASE = "0.17.0"
 """The image tag used in dist/. It must equal the version in pyproject.toml; a test checks that."""
 TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}(@sha256:[0-9a-f]{64})?")
 GENERATED = re.compile(r"\d+\.\d+\.\d+(?P<major>-pg\d+)?(-packages-[0-9a-f]{12})?(-\d{12})?(@.*)?")
