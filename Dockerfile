@@ -45,6 +45,7 @@ FROM base AS agent
 COPY --from=wheels /venv/ha/ /opt/kube-flask/
 COPY ha/ /opt/kube-flask/src/ha/
 # The final images copy from this stage, so the C sources of the pgpool fork stay out of them.
+# Those of ha/module stay, because cluster/images/major/ builds them for the newer major versions.
 # The .pth file finds the agent even if a webhook replaces PYTHONPATH, as those for tracing do.
 RUN rm -r /opt/kube-flask/src/ha/pgpool/fork \
  && (cd /opt/kube-flask/lib/python3*/site-packages && echo /opt/kube-flask/src > kube-flask.pth) \
@@ -52,13 +53,22 @@ RUN rm -r /opt/kube-flask/src/ha/pgpool/fork \
  && printf '#!/opt/kube-flask/bin/python3\nimport sys\nfrom ha.__main__ import main\nsys.exit(main())\n' > /usr/local/bin/ha \
  && chmod 755 /usr/local/bin/ha && ln -s /usr/local/bin/ha /opt/kube-flask/bin/ha
 
-# The pgpool fork: Debian's source package, plus the files and patches in ha/pgpool/fork (docs/design/pgpool.md).
-FROM base AS pgpool-source
+FROM base AS compiler
 RUN if [ -f /etc/apt/sources.list.d/debian.sources ]; \
     then sed -i 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources; \
     else sed -i 'p; s/^deb /deb-src /' /etc/apt/sources.list; fi \
- && apt-get update && apt-get install -y --no-install-recommends dpkg-dev gcc libc6-dev libpq-dev libssl-dev make patch
+ && apt-get update && apt-get install -y --no-install-recommends dpkg-dev gcc libc6-dev libkrb5-dev libpq-dev libssl-dev \
+    make patch
 WORKDIR /build
+
+# The library that PostgreSQL preloads. The package with the headers is only unpacked, because it depends on clang.
+FROM compiler AS module
+RUN apt-get download postgresql-server-dev-17 && dpkg-deb --extract postgresql-server-dev-17_*.deb headers
+COPY ha/module/Makefile ha/module/*.c ha/module/*.h ./
+RUN make HEADERS=headers/usr/include/postgresql/17/server OUT=.
+
+# The pgpool fork: Debian's source package, plus the files and patches in ha/pgpool/fork (docs/design/pgpool.md).
+FROM compiler AS pgpool-source
 COPY ha/pgpool/fork/ fork/
 # The patches were written for this upstream version. Debian's own revisions of it are accepted.
 ARG PGPOOL_VERSION=4.6.1
@@ -129,6 +139,7 @@ FROM postgres-packages${PACKAGES:+-more} AS postgres
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates prometheus-postgres-exporter \
  && python3 -c 'import ssl; assert ssl.create_default_context().get_ca_certs(), "OpenSSL trusts no CA"' \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt
+COPY --from=module /build/kube_flask.so /usr/lib/postgresql/17/lib/
 COPY --from=agent /opt/kube-flask/ /opt/kube-flask/
 COPY --from=agent /usr/local/bin/ha /usr/local/bin/ha
 USER 999:999

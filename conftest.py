@@ -35,6 +35,7 @@ FEATURES_OF_FOLDERS = {
     "ha/corruption": ("storage",),
     "ha/databases": ("databases",),
     "ha/loader": ("move", "restore"),
+    "ha/module": ("failover", "pooler"),
     "ha/move": ("move",),
     "ha/net": ("security",),
     "ha/pgpool": ("pooler",),

@@ -43,6 +43,7 @@ FAILPOINTS: Mapping[str, Failpoint] = {
         Failpoint("fence-off", "instance: an isolated primary keeps running until it learns of a newer one"),
         Failpoint("detection-off", "instance: only repmgrd starts an election when the primary fails"),
         Failpoint("sync-off", "instance: a write is acknowledged before any standby has it"),
+        Failpoint("module-off", "instance: a cancel ends a commit's wait, because the module is not loaded"),
         Failpoint("sync-of-three", "instance: one standby's acknowledgement suffices among five instances"),
         Failpoint("newcomers-confirm", "instance: acknowledgements of non-voting instances count"),
         # At most 15 s, because repmgrd's hook has 60 s for this delay and for repmgr's own promotion (40 s).

@@ -57,11 +57,13 @@ def free_port() -> int:
 
 
 @contextmanager
-def local_postgres(new_database: Callable[[Path], None], *parameters: str) -> Iterator[Postgres]:
-    """Run a server in a new temporary folder. Each parameter is `name=value`."""
+def local_postgres(
+    new_database: Callable[[Path], None], *parameters: str, program: Path | None = None
+) -> Iterator[Postgres]:
+    """Run a server in a new temporary folder. Each parameter is `name=value`, and `program` replaces `postgres`."""
     # PostgreSQL refuses to run as root, and other users cannot read pytest's temporary folders.
     user = "postgres" if os.getuid() == 0 else None
-    folder, binaries = Path(tempfile.mkdtemp(prefix="ha-pg-")), BINARIES[-1].parent
+    folder, program = Path(tempfile.mkdtemp(prefix="ha-pg-")), program or BINARIES[-1].with_name("postgres")
     if user:
         shutil.chown(folder, user)
     port = free_port()
@@ -70,7 +72,7 @@ def local_postgres(new_database: Callable[[Path], None], *parameters: str) -> It
     options = ("fsync=off", "listen_addresses=127.0.0.1", f"port={port}", f"unix_socket_directories={folder}")
     flags = [part for option in (*options, *parameters) for part in ("-c", option)]
     with (folder / "log").open("w") as log:
-        process = subprocess.Popen([binaries / "postgres", "-D", data, *flags], user=user, stderr=log)
+        process = subprocess.Popen([program, "-D", data, *flags], user=user, stderr=log)
     found = Postgres(folder, port)
     try:
         await_session(found.connect).close()

@@ -28,6 +28,7 @@ FOLDERS = (
     "quorum",
     "net",
     "base",
+    "module",
 )
 """The folders, from the highest layer to the lowest."""
 FILES = {

@@ -30,6 +30,8 @@ class Failpoints:
     """Only repmgrd starts an election when the primary fails."""
     sync_off: Flag = False
     """A commit is acknowledged before any standby has it."""
+    module_off: Flag = False
+    """PostgreSQL runs without the library kube_flask, so a cancel ends a commit's wait for the standbys."""
     sync_of_three: Flag = False
     """One standby's acknowledgement is enough even with five voting instances."""
     newcomers_confirm: Flag = False

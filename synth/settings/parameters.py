@@ -102,7 +102,7 @@ RANGES = {
 }
 """Ranges that failover depends on: (minimum, maximum, error message), in the parameter's unit."""
 PRELOADING = ("shared_preload_libraries", "session_preload_libraries", "local_preload_libraries")
-ALWAYS_LOADED = ("pg_stat_statements", "repmgr")
+ALWAYS_LOADED = ("kube_flask", "pg_stat_statements", "repmgr")
 LIBRARIES = {
     **{
         name: name

@@ -14,14 +14,18 @@ RUN if [ -f /etc/apt/sources.list.d/debian.sources ]; \
  && mkdir /build && cd /build && apt-get source --download-only --tar-only repmgr \
  && tar -xf repmgr_*.orig.tar.* --strip-components=1
 
-FROM tools AS programs
+FROM tools AS headers
 ARG MAJOR
 COPY . /usr/lib/postgresql/${MAJOR}/
+# conda-forge's headers include xlocale.h, which current glibc has merged into locale.h.
+RUN echo '#include <locale.h>' > /usr/local/include/xlocale.h
+
+FROM headers AS programs
+ARG MAJOR
 WORKDIR /build
 # The flags replace those of conda-forge's compiler. Debian's libcurl must not load conda-forge's OpenSSL and Kerberos,
 # so the programs link to Debian's libraries only, including libpq.
-# conda-forge's headers include xlocale.h, which current glibc has merged into locale.h.
-RUN apt-get install -y --no-install-recommends libpq-dev && echo '#include <locale.h>' > /usr/local/include/xlocale.h \
+RUN apt-get install -y --no-install-recommends libpq-dev \
  && home=/usr/lib/postgresql/$MAJOR && { test -x configure || autoconf; } && PG_CONFIG=$home/bin/pg_config ./configure --quiet \
  && make --silent -j"$(nproc)" install CC=gcc FLEX=flex with_llvm=no rpath= MKDIR_P='mkdir -p' INSTALL=install \
     CFLAGS="-O2 -fPIC -fno-strict-aliasing -fwrapv -fstack-protector-strong -D_FORTIFY_SOURCE=2" \
@@ -37,9 +41,18 @@ RUN cd /usr/lib/postgresql/$MAJOR \
  && mkdir -p /out/usr/lib/postgresql /out/usr/share/postgresql && mv "$PWD" /out/usr/lib/postgresql/ \
  && ln -s /usr/lib/postgresql/$MAJOR/share /out/usr/share/postgresql/$MAJOR
 
-FROM ${POSTGRES} AS postgres
+FROM ${POSTGRES} AS previous
+
+# The library that PostgreSQL preloads.
+FROM headers AS module
+ARG MAJOR
+COPY --from=previous /opt/kube-flask/src/ha/module/ /module/
+RUN include=/usr/lib/postgresql/$MAJOR/include && make --directory=/module HEADERS="$include/server $include" OUT=/tmp
+
+FROM previous AS postgres
 ARG MAJOR
 COPY --from=programs /out/ /
+COPY --from=module /tmp/kube_flask.so /usr/lib/postgresql/${MAJOR}/lib/
 # conda-forge's libpq looks for the server's socket in /tmp. Debian's looks here.
 ENV PATH=/opt/kube-flask/bin:/usr/lib/postgresql/${MAJOR}/bin:${PATH} PGHOST=/var/run/postgresql
 RUN postgres --version && repmgr --version && repmgrd --version

@@ -65,7 +65,9 @@ STANDBY_LIMITS = {
 }
 """The parameters that a standby must not have lower than its primary (RecoveryRequiresIntParameter, xlogrecovery.c),
 each with its name in pg_controldata."""
-PRELOADED = ("repmgr", "pg_stat_statements")
+MODULE = "kube_flask"
+"""The library that is built from ha/module/."""
+PRELOADED = ("repmgr", "pg_stat_statements", MODULE)
 FIXED = (
     *("listen_addresses", "port", "unix_socket_directories", "hba_file", "cluster_name"),
     *("shared_preload_libraries", "wal_level", "max_replication_slots", *STANDBY_LIMITS),
@@ -195,10 +197,11 @@ def wal_level(wanted: Values) -> str:
     return "logical" if wanted.get("wal_level", "").lower() == "logical" else "replica"
 
 
-def preloaded(wanted: Values) -> str:
+def preloaded(wanted: Values, *, with_module: bool = True) -> str:
     """Return shared_preload_libraries: the libraries that kube-flask needs, followed by the requested ones."""
+    own = [name for name in PRELOADED if with_module or name != MODULE]
     more = _unquoted(wanted.get("shared_preload_libraries", "")).split(",")
-    return ", ".join(dict.fromkeys([*PRELOADED, *(name.strip() for name in more if name.strip())]))
+    return ", ".join(dict.fromkeys([*own, *(name.strip() for name in more if name.strip())]))
 
 
 def _auto_conf(pgdata: Path) -> list[tuple[str, str]]:

@@ -50,7 +50,7 @@ class QueryLimits:
     locks_tables: bool = False
     """Whether a standby's agent locks on the primary the tables that long queries read (standby_queries.py)."""
     synchronous_subscriptions: bool = True
-    """Whether the primary's agent makes subscriptions commit synchronously (subscriptions.py)."""
+    """Whether subscriptions commit synchronously (ha/module/subscriptions.c)."""
 
     @classmethod
     def parse(cls, raw: Mapping[str, Any]) -> QueryLimits:
@@ -125,7 +125,10 @@ class DerivedParameters:
             self._kept_at = self._recorded(sizing)
             self._of_pod = self._choose_for_pod(sizing)
         limits = sizing.query_limits(is_reader=self._group == READERS)
-        return {**limits.parameters, **self._of_pod, **sizing.values(STORAGE, self._kept_at)}
+        opted_out = (
+            {} if limits.synchronous_subscriptions else {"kube_flask.synchronous_subscriptions": "off"}
+        )
+        return {**limits.parameters, **opted_out, **self._of_pod, **sizing.values(STORAGE, self._kept_at)}
 
     def _choose_for_pod(self, sizing: Sizing) -> Mapping[str, str]:
         for name in (self._group, STORAGE):

@@ -66,7 +66,7 @@ def render_config(
         "me": settings.self_member,
         "sync_standbys": 0 if settings.failpoints.on("sync-off") else settings.sync_standbys,
         "room": sizes(settings, floor or {}, wanted),
-        "preloaded": preloaded(wanted),
+        "preloaded": preloaded(wanted, with_module=not settings.failpoints.on("module-off")),
         "wal_level": wal_level(wanted),
         "derived": {name: value for name, value in additions.derived.items() if name not in FIXED},
         "declared": own,

@@ -81,10 +81,10 @@ def test_unset_or_invalid_limits_get_postgresqls_defaults(settings: Settings) ->
 
 
 def test_alter_system_can_add_preloaded_libraries_but_not_remove_them() -> None:
-    assert preloaded({}) == "repmgr, pg_stat_statements"
-    assert preloaded({"shared_preload_libraries": ""}) == "repmgr, pg_stat_statements"
+    assert preloaded({}) == "repmgr, pg_stat_statements, kube_flask"
+    assert preloaded({"shared_preload_libraries": ""}) == "repmgr, pg_stat_statements, kube_flask"
     wanted = {"shared_preload_libraries": "auto_explain, repmgr"}
-    assert preloaded(wanted) == "repmgr, pg_stat_statements, auto_explain"
+    assert preloaded(wanted) == "repmgr, pg_stat_statements, kube_flask, auto_explain"
 
 
 @pytest.mark.parametrize("name", ["kube_flask.epoch", "kube_flask.open"])
@@ -115,7 +115,7 @@ def test_safety_parameters_are_on_the_command_line_to_override_alter_system(sett
         "update_process_title=on",
         "wal_level=logical",
         "max_locks_per_transaction=64",
-        "shared_preload_libraries=repmgr, pg_stat_statements",
+        "shared_preload_libraries=repmgr, pg_stat_statements, kube_flask",
         f"hba_file={settings.run}/pg_hba.conf",
     } <= set(found)
     assert "wal_level=replica" in options(settings, {"wal_level": "minimal"})
