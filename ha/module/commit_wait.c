@@ -50,13 +50,16 @@ is_shutting_down(void)
 static bool
 await_acknowledgement(void)
 {
-	while (true)
+	for (bool is_logged = false;; is_logged = true)
 	{
 		ResetLatch(MyLatch);
 		if (MyProc->syncRepState == SYNC_REP_WAIT_COMPLETE)
 			return true;
 		if (ProcDiePending && is_shutting_down())
 			return false;
+		if (!is_logged)
+			ereport(LOG_SERVER_ONLY, errmsg("commit keeps waiting for a standby after a cancel or termination request"),
+					errhidestmt(true));
 		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_POSTMASTER_DEATH, -1, WAIT_EVENT_SYNC_REP) & WL_POSTMASTER_DEATH)
 			return false;
 	}

@@ -88,11 +88,14 @@ def test_no_signal_makes_the_rows_visible_before_the_standby_has_them(primary, s
     before, statement = COMMITS[kind]
     for one in before:
         rows(session, one)
+    log = primary.folder / "log"
+    logged = log.read_text().count("commit keeps waiting")
     with unacknowledged(primary, session, statement) as commit:
         for one in signals.split():
             assert primary.query(f"SELECT pg_{one}_backend(pid) FROM ({WAITER})") == [(True,)]
             assert is_hidden(primary, commit)
     await_row(primary, "SELECT FROM orders")
+    assert log.read_text().count("commit keeps waiting") == logged + 1
     if "terminate" in signals:
         await_row(
             primary, f"SELECT WHERE {session.info.backend_pid} NOT IN (SELECT pid FROM pg_stat_activity)"
