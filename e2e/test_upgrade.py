@@ -1,4 +1,7 @@
-"""Upgrades an earlier release while clients write. No write is lost, and write downtime meets a node drain's limit."""
+"""Upgrades the latest release while clients write, and starts the current version on older releases' volumes.
+
+No write is lost, and the write downtime of an upgrade meets a node drain's limit.
+"""
 
 import shutil
 from collections.abc import Iterator
@@ -21,7 +24,15 @@ from cluster.shell import Shell, StepFailed
 from e2e.clients.declared import names
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
-from e2e.support.platform import pod_uids, primary, query, switch_over, wait_healthy, wait_new_primary
+from e2e.support.platform import (
+    pgpool_endpoints,
+    pod_uids,
+    primary,
+    query,
+    switch_over,
+    wait_healthy,
+    wait_new_primary,
+)
 from e2e.support.release import (
     AS_IN_PRODUCTION,
     COMMIT,
@@ -29,10 +40,13 @@ from e2e.support.release import (
     FIRST,
     FOURTH,
     SECOND,
+    SIXTH,
     manifests_of,
     manifests_with,
+    stop_pods,
 )
 from e2e.support.waiting import eventually
+from e2e.support.writers import Writers
 
 ROLLOUT_S = 600
 """Timeout for three instances in turn: each needs a switchover or restart, and must then stream for a while."""
@@ -42,8 +56,9 @@ APPLY = "apply", "--server-side"
 ONE_UPDATED = "postgres has 3 replicas, 3 ready, 1 updated; 3 are wanted."
 """The only problem of a healthy platform whose rollout stops after one instance."""
 NO_POOLER_UPDATED = "pgpool has 2 replicas, 2 ready, 0 updated; 2 are wanted."
-LIGHT_DRAIN = load("drain").slowed(0.05)
-"""A drain's clients and limits, at one operation per second each.
+DRAIN = load("drain").slowed(0.05)
+LIGHT_DRAIN = DRAIN.model_copy(update={"workloads": DRAIN.workloads | {"pooled": 1.0, "pooled-session": 1.0}})
+"""A drain's clients and limits, with writers at the PgBouncer port too, at one operation per second each.
 
 The clients share two cores with every starting pod, and during a switchover each attempt logs in to all instances.
 """
@@ -57,7 +72,6 @@ class Versions:
 
     release: Path
     today: Path
-    is_latest: bool
 
 
 @dataclass(frozen=True)
@@ -110,6 +124,11 @@ class Platform:
         self.shell.run(watch)
         eventually(lambda: self.pods() & old, lambda left: not left, within=ROLLOUT_S)
 
+    def restart(self, folder: Path) -> None:
+        """Stop all pods, and start those of these manifests on the same volumes and Secrets."""
+        stop_pods(self.kubectl)
+        self.apply(folder)
+
     def pods(self) -> set[str]:
         """Return the pod UIDs of all workloads."""
         return pod_uids(self.target, *(name for _, name in WORKLOADS))
@@ -143,7 +162,7 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
     """Install the release of the given commit on new volumes. Afterwards, make sure the current version runs again."""
     settings = platform.settings
     release = manifests_of(platform.shell, settings, request.param)
-    both = Versions(release, manifests.folder(settings), is_latest=request.param == COMMIT)
+    both = Versions(release, manifests.folder(settings))
     try:
         platform.install(both.release)
         yield both
@@ -165,9 +184,6 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
     [
         pytest.param(COMMIT, False, id="forward"),
         pytest.param(COMMIT, True, id="back", marks=pytest.mark.full),
-        pytest.param(FIFTH, True, id="fifth-and-back", marks=pytest.mark.full),
-        pytest.param(FOURTH, True, id="fourth-and-back", marks=pytest.mark.full),
-        pytest.param(FIRST, True, id="first-and-back", marks=pytest.mark.full),
     ],
     indirect=["versions"],
 )
@@ -185,13 +201,9 @@ def test_the_release_is_upgraded(
     # Each promotion starts a new timeline.
     switchovers = [after - before for before, after in pairwise(timelines)]
     measured("switchovers", switchovers)
-    assert switchovers[0] == 1 or not versions.is_latest
+    assert switchovers[0] == 1
     assert platform.data() == data
     assert platform.runs(versions.today)
-    # The first release rewrites the role's SCRAM verifier, which PgBouncer and pgpool must agree on again.
-    for pooler in platform.target.access.pooled():
-        login = partial(query, platform.target, pooler, "upgraded", "SELECT 1")
-        eventually(login, bool, within=DEADLINES.service)
 
 
 def stopping_at_last_pod(folder: Path, copy: Path) -> Path:
@@ -255,8 +267,32 @@ def test_old_poolers_follow_new_instances(platform: Platform, versions: Versions
 
 
 @pytest.mark.full
+@pytest.mark.parametrize(
+    "versions", [SIXTH, FIFTH, FOURTH, FIRST], ids=["sixth", "fifth", "fourth", "first"], indirect=True
+)
+def test_an_older_releases_volumes_and_secrets_still_open(platform: Platform, versions: Versions) -> None:
+    target, kubectl = platform.target, platform.kubectl
+    data, passwords = platform.data(), kubectl.secret("kube-flask")
+    with Writers(target) as writers:
+        writers.logins(pgpool_endpoints(target))
+        eventually(writers.stored, bool, within=DEADLINES.service)
+        platform.restart(versions.today)
+        switch_over(target, kubectl)
+        before = writers.stored()
+        eventually(writers.stored, before.__lt__, within=DEADLINES.service)
+        assert writers.lost() == set()
+    assert platform.data() == data
+    assert passwords.items() <= kubectl.secret("kube-flask").items()
+    wait_healthy(target)
+    assert platform.runs(versions.today)
+    # PgBouncer and pgpool must agree on the role's SCRAM verifier, which the first release wrote with another salt.
+    for pooler in target.access.pooled():
+        eventually(partial(query, target, pooler, "upgraded", "SELECT 1"), bool, within=DEADLINES.service)
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("versions", [FIRST, SECOND], ids=["first", "second"], indirect=True)
-def test_an_old_release_can_scale_up_only_after_its_upgrade(
+def test_volumes_of_a_release_that_could_not_scale_can_scale_up(
     platform: Platform, versions: Versions, recorded: Recorded
 ) -> None:
     def refusal() -> str:
@@ -268,9 +304,8 @@ def test_an_old_release_can_scale_up_only_after_its_upgrade(
     platform.kubectl(*APPLY, f"--filename={five / '0000-namespace.k8s.yaml'}")
     # The old release's admission policy gives another error until the API server has loaded the new policy.
     eventually(refusal, lambda output: "apply it with postgres.nodes 3" in output, within=DEADLINES.service)
+    platform.restart(versions.today)
     with recorded(LIGHT_DRAIN) as live:
-        platform.upgrade(versions.today)
-        assert live.wait_healthy() == []
         live.heal(live.inject("members-added", "cluster"))
         live.wait_steady()
     assert platform.data() == data

@@ -1,4 +1,4 @@
-"""Every backup of the latest release restores after an upgrade, and the status reports the old repository's state."""
+"""Every backup of an earlier release restores after an upgrade, and the status reports the old repository's state."""
 
 import re
 import subprocess
@@ -14,8 +14,8 @@ from chaos.restore_experiment import RESTORED_S
 from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
-from e2e.support.other_deployment import IN_FIRST_POD, OtherDeployment, uninstall
-from e2e.support.release import COMMIT, images_of, load_release
+from e2e.support.other_deployment import IN_FIRST_POD, OtherDeployment, uninstall, wait_deleted
+from e2e.support.release import COMMIT, SIXTH, images_of, load_release, stop_pods
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
 
@@ -100,10 +100,10 @@ def _leaves_it_healthy() -> None:
 
 
 @pytest.fixture
-def released(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Installation]:
-    """The latest release, from its own synth and images."""
-    release = load_release(Shell(settings.logs / "upgrade.log"), settings)
-    tags = [f"images.tag.{name}={one.partition(':')[2]}" for name, one in images_of(release, COMMIT).items()]
+def released(settings: Settings, kubectl: Kubectl, tmp_path: Path, commit: str) -> Iterator[Installation]:
+    """The release of that commit, from its own synth and images."""
+    release = load_release(Shell(settings.logs / "upgrade.log"), settings, commit)
+    tags = [f"images.tag.{name}={one.partition(':')[2]}" for name, one in images_of(release, commit).items()]
     deployment = OtherDeployment(settings, kubectl, tmp_path, NAMESPACE)
     try:
         deployment.synth(*SETS, *tags, root=release.root)
@@ -111,9 +111,11 @@ def released(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[I
         yield Installation(deployment)
     finally:
         uninstall(kubectl, NAMESPACE)
+        wait_deleted(kubectl, NAMESPACE)
 
 
-def test_every_backup_of_the_release_restores_after_the_upgrade(released: Installation) -> None:
+@pytest.mark.parametrize("commit", [COMMIT, SIXTH], ids=["latest", "sixth"])
+def test_every_backup_of_the_release_restores_after_the_upgrade(released: Installation, commit: str) -> None:
     deployment = released.deployment
     released.settled()
     eventually(
@@ -126,6 +128,8 @@ def test_every_backup_of_the_release_restores_after_the_upgrade(released: Instal
     released.restore(targets[1])
     targets.append(released.back_up(50, point="second"))
 
+    if commit != COMMIT:
+        stop_pods(deployment)
     deployment.apply(*SETS)
     for name in ("statefulset/backup", "statefulset/postgres"):
         deployment("rollout", "status", name, f"--timeout={DEADLINES.healthy:.0f}s")

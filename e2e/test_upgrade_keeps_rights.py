@@ -1,8 +1,7 @@
-"""An upgrade from release 0.15 locks nobody out. The status reports the rights that its deleted entries have left."""
+"""The roles of release 0.15 can still log in. The status reports the rights that its deleted entries have left."""
 
 import base64
 import re
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,14 +12,12 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
-from e2e.support.release import load_release
-from e2e.support.upgraded_deployment import COMMAND_S, PooledWriters, UpgradedDeployment
+from e2e.support.release import SIXTH, load_release, stop_pods
+from e2e.support.upgraded_deployment import UpgradedDeployment
 from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.upgrade, pytest.mark.only_on("kind")]
 
-RELEASE = "d0dc05238e27e9d389817b2629e0801c71527522"
-"""The last release that takes nothing back from a deleted entry."""
 NAMESPACE = "old-rights"
 KEPT = (
     *("timing=safe", "databases.shop=", "databases.hr=", "roles.any="),
@@ -53,10 +50,7 @@ LEFT_BEHIND = {"any stock", "ann stock", "bob shop", "ci postgres"}
 
 @pytest.fixture
 def platform(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[UpgradedDeployment]:
-    host = kubectl(
-        "get", "nodes", "--output=jsonpath={.items[0].status.addresses[?(@.type=='InternalIP')].address}"
-    )
-    yield UpgradedDeployment(OtherDeployment(settings, kubectl, tmp_path, NAMESPACE), host.split()[0], "", "")
+    yield UpgradedDeployment(OtherDeployment(settings, kubectl, tmp_path, NAMESPACE), "", "", "")
     uninstall(kubectl, NAMESPACE)
 
 
@@ -90,8 +84,8 @@ def commands(deployment: OtherDeployment) -> list[str]:
 def install_release(platform: UpgradedDeployment) -> dict[str, str]:
     """Install the release, grant rights by SQL, delete some entries, and return the passwords."""
     deployment, shell = platform.deployment, Shell(platform.deployment.settings.logs / "upgrade.log")
-    root = load_release(shell, deployment.settings, RELEASE).root
-    tags = [f"images.tag.{image}=release-{RELEASE[:7]}" for image in ("postgres", "pgpool")]
+    root = load_release(shell, deployment.settings, SIXTH).root
+    tags = [f"images.tag.{image}=release-{SIXTH[:7]}" for image in ("postgres", "pgpool")]
 
     def apply(*sets: str) -> None:
         deployment.synth(*KEPT, *sets, *tags, root=root)
@@ -108,8 +102,6 @@ def install_release(platform: UpgradedDeployment) -> dict[str, str]:
     apply("roles.sign=")
     connects = "SELECT to_json(has_database_privilege('sign', 'hr', 'CONNECT'))"
     eventually(lambda: deployment.sql(primary, connects), bool, within=DEADLINES.healthy)
-    pooled = "--port=6432", "--target-port=6432", "--name=pooled", "--type=NodePort"
-    deployment("expose", "service", "pgpool", *pooled)
     return known
 
 
@@ -118,17 +110,9 @@ def test_every_login_works_after_the_upgrade_until_the_reported_commands_are_run
 ) -> None:
     deployment, known = platform.deployment, install_release(platform)
     assert (refused(platform, known), commands(deployment)) == (set(), [])
-    with PooledWriters(platform) as writers:
-        writers.log_in_for_each_row(2, 1.0)
-        writers.wait_for_each()
-        deployment.apply(*KEPT, "roles.sign=")
-        for name in ("statefulset/postgres", "deployment/pgpool"):
-            watch = platform.command("rollout", "status", name, f"--timeout={COMMAND_S}s")
-            subprocess.run(watch, check=True, capture_output=True)
-        primary = deployment.healthy_primary()
-        writers.wait_for_each()
-        assert writers.lost() == set()
-        assert [one for one in writers.failed() if re.search("denied|authentication", one.error)] == []
+    stop_pods(deployment)
+    deployment.apply(*KEPT, "roles.sign=")
+    primary = deployment.healthy_primary()
     # The two deleted roles, and the deleted database.
     reported = eventually(
         lambda: commands(deployment), lambda found: len(found) == 3, within=DEADLINES.service

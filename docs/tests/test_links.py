@@ -10,6 +10,7 @@ from synth.settings import RELEASE
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 BESIDE_THE_CODE = (
+    "CHANGELOG.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
     "results/README.md",

@@ -179,7 +179,7 @@ LEFT_OUT = {
         "git clone …",
         "pipx install --python python3.15 git+…",
         "pipx upgrade kube-flask",
-        "pipx reinstall --python python3.15 kube-flask",
+        "pipx install --force --python python3.15 git+…",
         "pip install .",
         "npm install -g cdk8s-cli",
         "docker login",

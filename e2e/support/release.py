@@ -6,10 +6,11 @@ synth is the project's cdk8s app, which generates the Kubernetes manifests.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from chaos.deadlines import DEADLINES
 from cluster import manifests
 from cluster.content import Stamp, content_key
 from cluster.images import builder, publish
@@ -17,6 +18,8 @@ from cluster.kind import load_images
 from cluster.offline import sources
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
+from e2e.support.kubectl import NOT_JOB_PODS
+from e2e.support.waiting import eventually
 from synth.settings.versions import DEFAULT
 
 __all__ = [
@@ -26,6 +29,7 @@ __all__ = [
     "FIRST",
     "FOURTH",
     "SECOND",
+    "SIXTH",
     "THIRD",
     "git",
     "images_of",
@@ -33,10 +37,13 @@ __all__ = [
     "manifests_of",
     "manifests_with",
     "sources_of",
+    "stop_pods",
 ]
 
-COMMIT = "d0dc05238e27e9d389817b2629e0801c71527522"
-"""The commit of the latest release. A new release changes only this line."""
+COMMIT = "0ca283a401a36c9a94c0e1eccbc625510842ccdd"
+"""The commit of the latest release, the only one beside whose pods the current version must run."""
+SIXTH = "d0dc05238e27e9d389817b2629e0801c71527522"
+"""The commit of the last release that takes no rights back from a deleted role or database."""
 FIFTH = "a6a7800a04af5d445315654b5610015eb8940df9"
 """The commit of the last release that records no owner of a lineage."""
 FOURTH = "036f29d6f55e54c4d8f48c719b4aa8b7c86ece7c"
@@ -46,7 +53,7 @@ THIRD = "268db31b3c5e0962ee76a8652a05e94828488bfd"
 SECOND = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
 """The commit of the last release that cannot change its number of instances."""
 FIRST = "21225d96ffd03f8e1a018954c9786cb1db9fc354"
-"""The commit of the first release, from which upgrades are still supported."""
+"""The commit of the first release, whose stored data must still open."""
 AS_IN_PRODUCTION = ("timing=safe", "postgres.resources.cpu=1")
 """The settings on both sides of an upgrade: the default timing, and the GKE preset's CPU request.
 
@@ -138,3 +145,10 @@ def images_of(release: Settings, commit: str) -> Mapping[str, str]:
         target: f"{name.partition(':')[0]}:release-{commit[:7]}"
         for target, name in publish.references(named, None).items()
     }
+
+
+def stop_pods(kubectl: Callable[..., str]) -> None:
+    """Delete the workloads in kubectl's namespace, and wait until their pods are gone. Volumes and Secrets stay."""
+    kubectl("delete", "deployments,statefulsets", "--all", "--wait=false")
+    pods = "get", "pods", NOT_JOB_PODS, "--output=name"
+    eventually(lambda: kubectl(*pods), "".__eq__, within=DEADLINES.healthy)

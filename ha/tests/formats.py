@@ -2,7 +2,6 @@
 
 - `write FOLDER` and `read FOLDER` print the folder's content in a form that is the same in every release.
 - `settings FOLDER` prints some values of its ha.json.
-- `rewrite FOLDER N` reads vote.json as one of N instances, and writes it again.
 - `epochs FOLDER N` prints the epochs that each of N instances would use.
 """
 
@@ -11,39 +10,20 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-try:
-    from ha.base.settings import Settings
-except ImportError:  # releases up to 0.12
-    from ha.settings import Settings
-
-try:
-    try:
-        from ha.postgres.monitoring.status import ROLES, NodeStatus, Replica
-    except ImportError:
-        try:  # releases 268db31b and 036f29d6
-            from ha.postgres.status import ROLES, NodeStatus, Replica
-        except ImportError:  # release 23ec6ff
-            from ha.instance.status import ROLES, NodeStatus, Replica
-    from ha.quorum.record import Epoch, Lost, Memory, Position, Quorum, Record, Store
-    from ha.quorum.vote import (
-        Answer,
-        Granted,
-        Refused,
-        Request,
-        Silent,
-        answer_from_json,
-        answer_to_json,
-        request_from_json,
-        request_to_json,
-    )
-except ImportError:  # the first release
-    from ha.node.facts import ROLES, NodeStatus, Replica
-    from ha.vote.ballot import Answer, Granted, Refused, Request, Silent
-    from ha.vote.epoch import Epoch, Position
-    from ha.vote.epoch import Seat as Quorum
-    from ha.vote.record import Lost, Memory, Record
-    from ha.vote.store import Store
-    from ha.vote.wire import answer_from_json, answer_to_json, request_from_json, request_to_json
+from ha.base.settings import Settings
+from ha.postgres.monitoring.status import ROLES, NodeStatus, Replica
+from ha.quorum.record import Epoch, Lost, Memory, Position, Quorum, Record, Store
+from ha.quorum.vote import (
+    Answer,
+    Granted,
+    Refused,
+    Request,
+    Silent,
+    answer_from_json,
+    answer_to_json,
+    request_from_json,
+    request_to_json,
+)
 
 QUORUM = Quorum(ordinal=1, members=3, sync_standbys=1)
 RECORD = Record.from_json(
@@ -55,10 +35,6 @@ RECORD = Record.from_json(
 )
 MEMORIES: tuple[Memory, ...] = (RECORD, Lost("torn"))
 REPLICAS = (Replica("postgres-2", "streaming", "quorum", 10),)
-# Releases up to 0.15 name these two fields like their JSON keys.
-VOTE_RECORD, EPOCH = (
-    ("memory", "leads") if hasattr(NodeStatus, "leads") else ("vote_record", "primary_in_epoch")
-)
 STATUSES = [
     NodeStatus(
         "postgres-1",
@@ -66,12 +42,12 @@ STATUSES = [
         timeline=2,
         lsn=1 << 34,
         replicas=REPLICAS,
-        **{VOTE_RECORD: memory, EPOCH: Epoch(7)},
+        vote_record=memory,
+        primary_in_epoch=Epoch(7),
     )
     for role in ROLES
     for memory in MEMORIES
 ]
-# The last requests are built from JSON, because the Request class of older releases has no field `sizes`.
 REQUESTS = (
     Request(Epoch(8)),
     Request(Epoch(8), handoff=Epoch(7)),
@@ -104,21 +80,12 @@ def understood(folder: Path) -> list[str]:
     return [
         f"vote.json: {_memory(Store(folder / 'vote.json', QUORUM).read())}",
         *(
-            f"{s.name} {s.role} {s.lsn} {vars(s)[EPOCH]} {len(s.replicas)}: {_memory(vars(s)[VOTE_RECORD])}"
+            f"{s.name} {s.role} {s.lsn} {s.primary_in_epoch} {len(s.replicas)}: {_memory(s.vote_record)}"
             for s in statuses
         ),
         *(f"request {r.epoch} {r.handoff}" for r in map(request_from_json, messages["requests"])),
         *(f"answer {_answer(a)}" for a in map(answer_from_json, messages["answers"])),
     ]
-
-
-def rewrite(folder: Path, members: int) -> str:
-    """Read vote.json and write it again, unless it was read as `Lost`. Return what was read."""
-    store = Store(folder / "vote.json", Quorum(1, members, members // 2))
-    memory = store.read()
-    if isinstance(memory, Record):
-        store.write(memory)
-    return _memory(memory)
 
 
 def epochs(members: int) -> list[list[int]]:
@@ -151,8 +118,6 @@ def main(words: Sequence[str]) -> str:
         settings = Settings.load(folder / "ha.json", folder, "postgres-1")
         hosts = [member.host for member in settings.members]
         return f"{hosts} {settings.sync_standbys} {settings.postgres.max_connections}"
-    if verb == "rewrite":
-        return rewrite(folder, int(words[2]))
     if verb == "epochs":
         return json.dumps(epochs(int(words[2])))
     if verb == "write":

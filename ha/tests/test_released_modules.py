@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from e2e.support.release import COMMIT, FIFTH, FIRST, FOURTH, SECOND, THIRD
+from e2e.support.release import COMMIT
 
 ROOT = Path(__file__).parents[2]
 RUN_IN_PODS = {
@@ -29,11 +29,8 @@ def named_outside_the_image(*commit):
     return set(re.findall(r"ha\.[a-z_.]+", found.stdout)) - {"ha.json"}
 
 
-@pytest.mark.parametrize(
-    "commit", [COMMIT, FIFTH, FOURTH, THIRD, SECOND, FIRST], ids=lambda commit: commit[:7]
-)
-def test_a_release_runs_only_the_listed_modules(commit):
-    assert named_outside_the_image(commit) <= RUN_IN_PODS
+def test_the_latest_release_runs_only_the_listed_modules():
+    assert named_outside_the_image(COMMIT) <= RUN_IN_PODS
 
 
 def test_this_checkout_runs_them_by_the_names_that_older_images_have():

@@ -4,33 +4,32 @@ import json
 import subprocess
 import sys
 from collections.abc import Mapping
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import yaml
 
 from cluster.shell import Shell, StepFailed
-from e2e.support.release import COMMIT, FIRST, SECOND, git
-from ha.quorum.record import Epoch, Store
+from e2e.support.release import COMMIT, git
 from ha.tests import formats
 
 TODAY = Path(__file__).parents[2]
 
-WITHOUT_SIZES = pytest.mark.parametrize("trees", [SECOND, FIRST], ids=["second", "first"], indirect=True)
-"""Runs a test with the releases whose vote record (vote.json) does not store the number of instances."""
 
-
-@pytest.fixture(scope="module", params=[COMMIT, SECOND, FIRST], ids=["newest", "second", "first"])
-def trees(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, Path]:
-    folder = tmp_path_factory.mktemp("release")
+def export(commit: str, folder: Path) -> Path:
+    """Write a release's ha/ and dist/ to the folder, or skip the test if git lacks that release."""
     shell, archive = Shell(folder / "log"), folder / "release.tar"
     try:
-        git(shell, TODAY, "archive", f"--output={archive}", request.param, "ha", "dist")
+        git(shell, TODAY, "archive", f"--output={archive}", commit, "ha", "dist")
     except StepFailed as error:
         pytest.skip(str(error))
     shell.run(["tar", "-C", folder, "-xf", archive])
-    return {"release": folder, "today": TODAY}
+    return folder
+
+
+@pytest.fixture(scope="module")
+def trees(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, Path]:
+    return {"release": export(COMMIT, tmp_path_factory.mktemp("release")), "today": TODAY}
 
 
 def run_formats(trees: Mapping[str, Path], version: str, *words: str | Path) -> str:
@@ -56,30 +55,7 @@ def test_each_version_reads_what_the_other_writes(
     assert meant.startswith("vote.json: 8 7 [8] 4 [(0, 0, 1)")
     assert run_formats(trees, reader, "read", tmp_path) == meant
     for bodies in json.loads((tmp_path / "messages.json").read_text()).values():
-        assert ('"sizes"' in json.dumps(bodies)) is (trees[writer] / "ha/quorum/sizes.py").exists()
-
-
-@WITHOUT_SIZES
-def test_after_a_resize_the_release_reads_the_record_and_keeps_the_size(
-    trees: Mapping[str, Path], tmp_path: Path
-) -> None:
-    store = Store(tmp_path / "vote.json", formats.QUORUM)
-    store.write(replace(formats.RECORD, sizes=((3, Epoch(0)), (5, Epoch(8)))))
-    assert run_formats(trees, "release", "rewrite", tmp_path, "5").startswith("8 7 [8] 4")
-    assert "sizes" not in (tmp_path / "vote.json").read_text()
-    assert store.read() == replace(formats.RECORD, sizes=((5, Epoch(8)),))
-
-
-@pytest.mark.parametrize("members", ["3", "5"])
-@WITHOUT_SIZES
-def test_during_a_resize_the_release_treats_the_record_as_lost(
-    trees: Mapping[str, Path], tmp_path: Path, members: str
-) -> None:
-    record = replace(formats.RECORD, sizes=((3, Epoch(7)), (5, Epoch(8))))
-    Store(tmp_path / "vote.json", formats.QUORUM).write(record)
-    read = run_formats(trees, "release", "rewrite", tmp_path, members)
-    assert read.startswith("lost")
-    assert "of 0 members" in read
+        assert '"sizes"' in json.dumps(bodies)
 
 
 @pytest.mark.parametrize("members", [3, 5])

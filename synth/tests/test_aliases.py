@@ -12,7 +12,7 @@ import cdk8s
 import pytest
 from cdk8s_plus_33 import k8s
 
-from e2e.support.release import COMMIT, FIFTH, FIRST, FOURTH, SECOND, THIRD
+from e2e.support.release import COMMIT, FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD
 from synth.aliases import MODULES, NAMES
 from synth.settings import Pods, SettingsError
 from synth.settings.load import load
@@ -51,7 +51,7 @@ def declared(tree):
 
 
 @pytest.mark.parametrize(
-    "commit", [COMMIT, FIFTH, FOURTH, THIRD, SECOND, FIRST], ids=lambda commit: commit[:7]
+    "commit", [COMMIT, SIXTH, FIFTH, FOURTH, THIRD, SECOND, FIRST], ids=lambda commit: commit[:7]
 )
 def test_released_names_can_be_imported(commit):
     prepare()
