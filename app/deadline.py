@@ -1,7 +1,7 @@
 """Enforce a request's deadline by shutting down its socket, whatever the other end is doing.
 
-A COMMIT that waits for a standby must not be cancelled: PostgreSQL would then report success for a row that only the
-primary has. Closing the socket reports nothing, so the client is told that the outcome is unknown (app/errors.py).
+A cancel request would not do: it needs a server that answers, and it does not end a COMMIT that waits for a standby.
+The client is told that the outcome is unknown (app/errors.py).
 """
 
 from __future__ import annotations

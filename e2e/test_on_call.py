@@ -91,7 +91,7 @@ def test_a_session_is_ended_only_after_the_confirmation(target: KindTarget, on_c
         cursor = session.cursor()
         cursor.execute("BEGIN; SELECT pg_backend_pid()")
         with on_call.terminal("sessions", "--end", str(cursor.fetchone()[0])) as terminal:
-            terminal.wait_for(r"(?s)forgotten.*via pgpool.*rolled back. \[y/N\]")
+            terminal.wait_for(r"(?s)forgotten.*via pgpool.*rolled back.*\[y/N\]")
             cursor.execute("SELECT 'still there'")
             terminal.press("y\n")
             assert terminal.finish().code == 0, terminal.output

@@ -157,27 +157,33 @@ def test_the_commands_work_when_superusers_have_taken_the_reserved_slots_too(
     assert (primary(target).name, primary(target).timeline) == (before.name, before.timeline)
 
 
-def test_a_commit_that_waits_for_a_standby_is_not_terminated(
+def test_a_terminated_session_stays_until_a_standby_acknowledges_its_commit(
     target: KindTarget, kubectl: Kubectl, on_call: OnCall, held: ExitStack
 ) -> None:
     name = primary(target).name
     session = held.enter_context(closing(log_in(target, target.access.clients.of(name), "waits")))
     pid, thread = str(session.get_backend_pid()), held.enter_context(ThreadPoolExecutor(1))
+    database = session.info.dbname
     with ExitStack() as paused:
         for standby in set(target.facts().members) - {name}:
             signal = "exec", standby, "--container=postgres", "--", "sh", "-c", SIGNAL_WALRECEIVER
             paused.callback(kubectl, *signal, "CONT")
             kubectl(*signal, "STOP")
-        commit = thread.submit(session.cursor().execute, "SELECT lo_unlink(lo_create(0))")
+        commit = thread.submit(session.cursor().execute, f"SELECT lo_create({pid})")
+        stored = f"SELECT count(*) FROM pg_largeobject_metadata WHERE oid = {pid}"
         waits = f"SELECT wait_event FROM pg_stat_activity WHERE pid = {pid}"
         eventually(
             lambda: psql(kubectl, name, waits), lambda seen: seen == ["SyncRep"], within=DEADLINES.served
         )
         assert (
-            "rows visible that no standby has"
-            in on_call.run("sessions", "--end", pid, "--yes", code=1).stderr
+            "its commit waits for a standby" in on_call.run("sessions", "--end", pid, "--yes", code=1).stderr
         )
-    commit.result(DEADLINES.served)
+        assert psql(kubectl, name, waits, stored, database=database) == ["SyncRep", "0"]
+    commit.exception(DEADLINES.served)
+    eventually(
+        lambda: psql(kubectl, name, waits, stored, database=database), ["1"].__eq__, within=DEADLINES.served
+    )
+    psql(kubectl, name, f"SELECT lo_unlink({pid})", database=database)
 
 
 @MULTI_NODE

@@ -84,6 +84,9 @@ def test_a_subscriber_loses_no_row_in_a_failover(
         live.wait_steady(DEADLINES.served)
         assert live.wait_healthy() == []
 
+    assert psql(kubectl, new.name, f"SELECT subsynccommit FROM pg_subscription WHERE subname = '{NAME}'") == [
+        "off"
+    ]
     sent = publisher(f"INSERT INTO {NAME} SELECT max(n) + 1 FROM {NAME}", ROWS)
     last = f"|{sent.split('|')[1]}"
     assert (

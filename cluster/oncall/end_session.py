@@ -1,4 +1,4 @@
-"""Terminates exactly one session, unless it is the platform's own or its commit is not replicated yet."""
+"""Terminates exactly one session, unless it is the platform's own."""
 
 from datetime import datetime
 
@@ -10,49 +10,43 @@ from cluster.shell import StepFailed
 __all__ = ["refusal", "terminate"]
 
 EXIT_MS = 10_000
-COMMIT_S = 2
-"""How long to wait for a commit in progress. A busy session spends much of its time in one."""
-# The wait event is read immediately before the signal. A backend that flushes WAL may be flushing its commit record,
-# and would then skip the wait for a standby.
 TERMINATE = """
 DO $$
 DECLARE
   found_now record;
   outcome text;
-  deadline timestamptz := clock_timestamp() + interval '{commit_s} s';
+  is_unprotected bool := NOT pg_is_in_recovery() AND current_setting('shared_preload_libraries') !~ 'kube_flask';
 BEGIN
-  LOOP
+  SELECT * INTO found_now FROM pg_stat_get_activity({pid}) WHERE backend_start = {started};
+  outcome := CASE
+    WHEN pg_is_in_recovery() <> {is_standby} OR {epoch_now} <> {epoch} THEN 'failover'
+    WHEN found_now.pid IS NULL THEN 'closed'
+    WHEN {is_shared} AND found_now.xact_start IS DISTINCT FROM {transaction_started} THEN 'reused'
+    WHEN is_unprotected AND found_now.state NOT LIKE 'idle%' THEN 'unprotected' END;
+  IF outcome IS NULL THEN
+    PERFORM pg_terminate_backend({pid}, {exit_ms});
     PERFORM pg_stat_clear_snapshot();
     SELECT * INTO found_now FROM pg_stat_get_activity({pid}) WHERE backend_start = {started};
     outcome := CASE
-      WHEN pg_is_in_recovery() <> {is_standby} OR {epoch_now} <> {epoch} THEN 'failover'
-      WHEN found_now.pid IS NULL THEN 'closed'
-      WHEN {is_shared} AND found_now.xact_start IS DISTINCT FROM {transaction_started} THEN 'reused'
-      WHEN found_now.wait_event = 'SyncRep' THEN 'unreplicated'
-      WHEN lower(found_now.wait_event) IN ('walwrite', 'walsync') THEN 'flushing' END;
-    IF outcome IS NULL THEN
-      PERFORM pg_terminate_backend({pid}, {exit_ms});
-      PERFORM pg_stat_clear_snapshot();
-      outcome := CASE WHEN EXISTS (SELECT FROM pg_stat_get_activity({pid}) WHERE backend_start = {started})
-        THEN 'exiting' ELSE 'terminated' END;
-    END IF;
-    EXIT WHEN outcome NOT IN ('unreplicated', 'flushing') OR clock_timestamp() > deadline;
-    PERFORM pg_sleep(0.005);
-  END LOOP;
+      WHEN found_now.pid IS NULL THEN 'terminated'
+      WHEN found_now.wait_event = 'SyncRep' THEN 'committing'
+      ELSE 'exiting' END;
+  END IF;
   PERFORM set_config('on_call.outcome', outcome, false);
 END $$;
 SELECT to_json(current_setting('on_call.outcome'));
 """
-UNREPLICATED = (
-    "its commit waits for a standby's acknowledgement. Terminating it would make rows visible that no standby has, "
-    "and a failover would then lose them. Bring a standby back, and the commit completes"
-)
 NOT_TERMINATED = {
     "failover": "a failover or switchover has happened meanwhile",
     "closed": "it has closed meanwhile",
     "reused": "its transaction has changed meanwhile, so the pooler may have given the connection to another client",
-    "unreplicated": UNREPLICATED,
-    "flushing": "it is flushing WAL, perhaps of a commit that no standby has yet; run the command again",
+    "unprotected": "it runs a statement, and this instance lacks the library that keeps a terminated commit hidden "
+    "until a standby has it. Finish the upgrade, or use the command of the instance's release",
+}
+NOT_EXITED = {
+    "committing": "its commit waits for a standby. Bring a standby back: the commit then completes, and the "
+    "session exits",
+    "exiting": "it may be waiting for the disk",
 }
 
 
@@ -62,9 +56,6 @@ def refusal(session: Session) -> str | None:
         return f"it is one of PostgreSQL's own processes ({session.backend_type})"
     if session.is_platform:
         return "it is one of kube-flask's own sessions, which replication, failover and backups need"
-    # A commit that has only just begun to wait is normal. `terminate` lets it complete.
-    if session.wait_event == "SyncRep" and (session.state_s or 0) > COMMIT_S:
-        return UNREPLICATED
     return None
 
 
@@ -78,7 +69,6 @@ def terminate(instance: Instance, session: Session) -> None:
         epoch=int(instance.epoch),
         is_shared=session.origin.via in ("PgBouncer", "pooler"),
         transaction_started=_timestamp(session.transaction_started),
-        commit_s=COMMIT_S,
         exit_ms=EXIT_MS,
     )
     name = f"session {session.pid} on {instance.name}"
@@ -86,9 +76,9 @@ def terminate(instance: Instance, session: Session) -> None:
         outcome, _ = query(instance.login, script)
     except StepFailed as failure:
         raise StepFailed(f"it is unknown whether {name} was terminated: {failure}") from failure
-    if outcome == "exiting":
+    if outcome in NOT_EXITED:
         raise StepFailed(
-            f"{name} was signalled, but has not exited within {EXIT_MS // 1000} s; it may be waiting for the disk. "
+            f"{name} was signalled, but has not exited within {EXIT_MS // 1000} s; {NOT_EXITED[outcome]}. "
             "Do not use kill -9, which stops the whole instance"
         )
     if outcome != "terminated":

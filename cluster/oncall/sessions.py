@@ -159,7 +159,11 @@ def _confirm(session: Session) -> None:
     """Raise StepFailed unless the user confirms in a terminal."""
     if not sys.stdin.isatty():
         raise StepFailed("nothing was done: confirmation needs a terminal; in a script, add --yes")
-    effect = " Its transaction is rolled back." if session.transaction_started else ""
+    effect = (
+        " Its transaction is rolled back, unless it is already committing."
+        if session.transaction_started
+        else ""
+    )
     if ask(f"Terminate this session?{effect} [y/N] ", sys.stderr).lower() not in ("y", "yes"):
         raise StepFailed("nothing was done")
 

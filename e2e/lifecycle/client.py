@@ -31,9 +31,6 @@ def query(address: str, statement: str, database: str = "postgres") -> list[tupl
         cursor = session.cursor()
         cursor.execute(statement)
         _finish(session, deadline)
-        # PostgreSQL reports success with a warning if the wait for a standby was interrupted.
-        if notices := [one for one in session.notices if "collation version mismatch" not in one]:
-            raise psycopg2.OperationalError(notices[0])
         return cursor.fetchall() if cursor.description else []
 
 

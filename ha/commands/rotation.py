@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import sys
+import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import Any
@@ -37,11 +38,10 @@ SELECT substring(current_setting('primary_conninfo') FROM '{USER}') WHERE pg_is_
 UNION SELECT usename::text FROM pg_stat_activity WHERE application_name = 'repmgr' AND usename ~ '^repmgr'
 """
 """The roles that this instance's walreceiver and the repmgrd sessions on this instance log in as."""
-END_SESSIONS = """
-SELECT CASE WHEN wait_event = 'SyncRep' THEN true ELSE pg_terminate_backend(pid) IS NULL END AS is_spared
-FROM pg_stat_activity WHERE usename = ANY (%s)
-"""
-"""Spares the backends that wait for a standby, because their exit would make their unreplicated commits visible."""
+END_SESSIONS = "SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY (%s)"
+REMAINING = "SELECT pid FROM pg_stat_activity WHERE pid = ANY (%s)"
+EXIT_S = 2.0
+"""How long one request waits for terminated sessions. The caller repeats the request while any remain."""
 
 
 def answer(settings: Settings, request: dict[str, Any]) -> str:
@@ -89,9 +89,17 @@ def server_follows(settings: Settings, stage: str) -> str:
 
 
 def end_sessions(settings: Settings, users: list[str]) -> str:
-    """Terminate these roles' sessions on this instance, once their commits are replicated."""
-    spared = sum(is_spared for (is_spared,) in _as_superuser(settings, END_SESSIONS, users))
-    return f"{spared} sessions are waiting for a standby to acknowledge their commits" if spared else ""
+    """Terminate these roles' sessions on this instance, and check that they have exited."""
+    pids = [pid for pid, _ in _as_superuser(settings, END_SESSIONS, users)]
+    deadline = time.monotonic() + EXIT_S
+    while pids and time.monotonic() < deadline:
+        time.sleep(0.1)
+        pids = [pid for (pid,) in _as_superuser(settings, REMAINING, pids)]
+    return (
+        f"{len(pids)} terminated sessions have not exited; their commits may wait for a standby"
+        if pids
+        else ""
+    )
 
 
 def pool_follows(settings: Settings, stage: str) -> str:

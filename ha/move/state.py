@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any, Literal
 
-from ha.move.scope import MoveError, Session, quoted
+from ha.move.scope import Session, quoted
 
 __all__ = ["State", "is_restored", "load", "may_close_again", "next_step", "parsed", "route", "save"]
 
@@ -158,7 +158,7 @@ def route(state: State | None, lineage: str, port: int, *, hold: bool, hold_s: f
 def load(home: Session) -> State | None:
     """Return the state after writing it again, which shows that the standbys have it."""
     home.rows(TABLE)
-    found = _commit(home, "UPDATE kube_flask.move SET state = state RETURNING state")
+    found = home.rows("UPDATE kube_flask.move SET state = state RETURNING state")
     return parsed(found[0][0]) if found else None
 
 
@@ -172,13 +172,4 @@ def parsed(stored: Mapping[str, Any]) -> State:
 def save(home: Session, state: State, *, opened: Sequence[str] = ()) -> None:
     """Write the state. The same transaction lets the roles in `opened` log in."""
     logins = "".join(f"ALTER ROLE {quoted(role)} LOGIN; " for role in opened)
-    _commit(home, logins.replace("%", "%%") + SAVE, (json.dumps(asdict(state)),))
-
-
-def _commit(home: Session, statements: str, values: Any = None) -> list[Any]:
-    del home.connection.notices[:]
-    rows = home.rows(statements, values)
-    # A cancelled wait for the standbys gives only a warning.
-    if any(notice.startswith("WARNING") for notice in home.connection.notices):
-        raise MoveError("the standbys have not acknowledged the state of the move")
-    return rows
+    home.rows(logins.replace("%", "%%") + SAVE, (json.dumps(asdict(state)),))

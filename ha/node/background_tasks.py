@@ -34,7 +34,6 @@ from ha.pods.absent_instances import AWAY, AbsenceAnnotation, absent_names
 from ha.pods.blocks import Block, Marks, find_blocks
 from ha.pods.rollout_order import LAST, Pods, RolloutOrder
 from ha.pods.unreachable_pods import UnreachablePods
-from ha.postgres import subscriptions
 from ha.postgres.config.derived_parameters import QueryLimits
 from ha.postgres.config.settings_parameters import FollowSettings
 from ha.postgres.config.upkeep import Upkeep
@@ -189,10 +188,9 @@ class BackgroundTasks:
                 PeriodicTask("temp_files", 1.0, temp_files.run_once, after=started),
                 PeriodicTask("priority", 1.0, priorities.run_once),
             ),
-            # The first task has work only on a standby, and the others only on a primary.
+            # The first task has work only on a standby, and the second only on a primary.
             TaskThread(
                 PeriodicTask("queries", 0.25, queries.poll, after=started, pace=instance.pace),
-                PeriodicTask("subscriptions", subscriptions.POLL_S, self._keep_subscriptions, after=started),
                 *([wal_switch] if settings.backup.on else []),
             ),
             *([] if settings.self_member.is_reader else [TaskThread(reachability)]),
@@ -288,12 +286,6 @@ class BackgroundTasks:
         now = next_acknowledged(instance.settings, known, instance.status(), instance.peers.all_statuses())
         if now is not None and now != known:
             volume.note_acknowledged(now)
-
-    def _keep_subscriptions(self) -> None:
-        """On a primary, make subscriptions commit synchronously, unless the settings turn that off."""
-        instance = self._instance
-        if instance.control.status().role == "primary" and self._limits().synchronous_subscriptions:
-            subscriptions.make_synchronous(instance.server.poll)
 
     def _report_to_kubernetes(self) -> float:
         """Mark the pods that are unreachable and the instances that are down, and order a rollout."""

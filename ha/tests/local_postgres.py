@@ -11,7 +11,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -129,6 +129,22 @@ def unacknowledged_commit(
         finally:
             require("")
     commit.result()
+
+
+@contextmanager
+def terminated_commit(postgres: Postgres, session: psycopg2.extensions.connection) -> Iterator[None]:
+    """Keep a commit waiting while the block terminates its session, on a server with the library `kube_flask`.
+
+    Check that the commit stays hidden until its acknowledgement, and that the session then exits.
+    """
+    pid, table = session.info.backend_pid, "SELECT WHERE to_regclass('held') IS NOT NULL"
+    with (
+        suppress(psycopg2.OperationalError),
+        unacknowledged_commit(postgres, session, "CREATE TABLE held ()"),
+    ):
+        yield
+        assert postgres.query(table) == []
+    await_row(postgres, f"{table} AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid})")
 
 
 def await_session(connect: Callable[[], Any], within_s: float = START_S) -> psycopg2.extensions.connection:

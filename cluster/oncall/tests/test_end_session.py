@@ -2,6 +2,7 @@
 
 import os
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
@@ -15,7 +16,10 @@ from cluster.oncall.instances import probe
 from cluster.oncall.pooler_clients import Origin
 from cluster.oncall.tests.conftest import pod_for
 from cluster.shell import StepFailed
-from ha.tests.local_postgres import rows, unacknowledged_commit
+from ha.module.tests.conftest import servers
+from ha.tests.local_postgres import await_row, rows, terminated_commit, unacknowledged_commit
+
+__all__ = ["servers"]
 
 
 def shown(server, connection):
@@ -43,7 +47,9 @@ def test_only_the_confirmed_session_ends(connect, run_sessions, monkeypatch, typ
     rows(chosen, "BEGIN; SELECT 'forgotten'")
     answer(monkeypatch, lambda: typed)
     found, text = run_sessions("--end", str(chosen.get_backend_pid()))
-    assert text.index("SELECT 'forgotten'") < text.index("Its transaction is rolled back. [y/N]")
+    assert text.index("SELECT 'forgotten'") < text.index(
+        "Its transaction is rolled back, unless it is already committing. [y/N]"
+    )
     assert (found, is_open(chosen), is_open(other)) == (code, bool(code), True)
 
 
@@ -110,18 +116,39 @@ def test_a_connection_that_pgpool_has_given_to_another_client_stays(connect, run
     assert (code, "no longer serves the client" in text, is_open(connection)) == (1, True, True)
 
 
-def test_a_commit_that_begins_to_wait_for_a_standby_after_the_prompt_stays_invisible(
-    server, connect, monkeypatch
-):
-    monkeypatch.setattr(end_session, "COMMIT_S", 0.05)
+def test_without_the_library_a_session_that_may_be_committing_stays(server, connect):
     connection = connect()
     instance, session = shown(server, connection)
-    assert end_session.refusal(session) is None
     with unacknowledged_commit(server, connection, "INSERT INTO orders VALUES (2)"):
-        with pytest.raises(StepFailed, match="rows visible that no standby has"):
+        with pytest.raises(StepFailed, match="was not terminated: it runs a statement"):
             end_session.terminate(instance, session)
         assert server.query("SELECT FROM orders WHERE id = 2") == []
-        assert end_session.refusal(shown(server, connection)[1]) == end_session.UNREPLICATED
+    assert is_open(connection)
+
+
+@pytest.mark.full
+def test_a_waiting_commit_is_reported_and_exits_after_its_acknowledgement(servers, monkeypatch):
+    monkeypatch.setattr(end_session, "EXIT_MS", 300)
+    with servers.primary() as server, closing(server.connect()) as connection:
+        instance, session = shown(server, connection)
+        with (
+            terminated_commit(server, connection),
+            pytest.raises(StepFailed, match="its commit waits for a standby"),
+        ):
+            end_session.terminate(instance, session)
+
+
+@pytest.mark.full
+def test_with_the_library_a_running_statement_ends(servers):
+    with (
+        servers.primary() as server,
+        closing(server.connect()) as connection,
+        ThreadPoolExecutor(1) as thread,
+    ):
+        running = thread.submit(rows, connection, "SELECT pg_sleep(20)")
+        await_row(server, "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
+        end_session.terminate(*shown(server, connection))
+        assert isinstance(running.exception(), psycopg2.OperationalError)
 
 
 def test_success_is_not_reported_while_the_backend_is_still_there(server, connect, monkeypatch):

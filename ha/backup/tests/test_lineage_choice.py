@@ -22,12 +22,10 @@ def test_a_lineage_that_begins_in_doubt_waits_for_the_standbys(settings, new_dat
             return session
 
         def record(lineage, doubt):
-            try:
-                choice._record_in_database(lineage, doubt)
-            except OSError as error:
-                errors.append(str(error))
+            choice._record_in_database(lineage, doubt)
+            recorded.append(lineage)
 
-        errors, cursor = [], admin.cursor()
+        recorded, cursor = [], admin.cursor()
         server, installation = SimpleNamespace(connect=connect), SimpleNamespace(now=Installation("ours"))
         choice = LineageChoice(settings, None, server, None, installation)
         cursor.execute(f"CREATE SCHEMA kube_flask; {ARCHIVE}")
@@ -39,8 +37,9 @@ def test_a_lineage_that_begins_in_doubt_waits_for_the_standbys(settings, new_dat
         record("first", "")
         doubted = threading.Thread(target=record, args=("second", "it has another timeline"))
         doubted.start()
-        await_row(
-            postgres, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
-        )
+        await_row(postgres, "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+        assert recorded == ["first"]
+        cursor.execute("ALTER SYSTEM RESET synchronous_standby_names")
+        cursor.execute("SELECT pg_reload_conf()")
         doubted.join()
-        assert errors == ["the standbys have not acknowledged the new lineage"]
+        assert recorded == ["first", "second"]

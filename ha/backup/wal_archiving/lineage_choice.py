@@ -113,9 +113,6 @@ class LineageChoice:
             cursor.execute(
                 OWN_LINEAGE, {"lineage": lineage, "owner": self._installation.now.id, "doubt": doubt}
             )
-            # A cancelled wait for the standbys gives only a warning.
-            if any(notice.startswith("WARNING") for notice in session.notices):
-                raise OSError("the standbys have not acknowledged the new lineage")
 
     def _record_in_vote(self, lineage: str, term: ArchiveTerm) -> None:
         with self._voter.locked():

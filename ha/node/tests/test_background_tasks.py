@@ -26,7 +26,6 @@ STARTERS = {"on_demand", "analyze"}
 DETECTORS = {"watchdog", "fence", "sampler", "prober", "login", "recovery", "write_check", "probe"}
 DETECTORS |= {"heartbeat", "ask-postgres-0", "ask-postgres-2"}
 GUARDS = {"archive", "wal_switch", "slots", "queries", "query_memory", "temp_files", "room", "priority"}
-GUARDS |= {"subscriptions"}
 ON_THE_VOLUME = {"write_check", "room", "temp_files", "priority", "archive"}
 """The detectors and guards that a hung volume blocks."""
 

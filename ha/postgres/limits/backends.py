@@ -1,4 +1,4 @@
-"""Tell PostgreSQL's processes apart by their titles (ps_status.c), and terminate a backend if that is safe.
+"""Tell PostgreSQL's processes apart by their titles (ps_status.c), and terminate a backend.
 
 Titles need no connection slot and no memory in the server, so they also work while it is overloaded.
 """
@@ -61,18 +61,17 @@ def sends_base_backup(title: str) -> bool:
 
 
 def waits_for_standby(title: str) -> bool:
-    """Return whether a backend has committed locally and waits for a standby's acknowledgement (syncrep.c)."""
+    """Return whether a backend has committed locally and waits for a standby's acknowledgement (syncrep.c).
+
+    Such a backend does not exit until then, so terminating it frees no memory and no files.
+    """
     return SYNC_WAIT.search(title) is not None
 
 
 def terminate(pid: int, reason: Reason, why: str) -> bool:
-    """Terminate a backend as pg_terminate_backend() does, and return whether it was signalled.
-
-    A backend that waits for a standby is spared, because its exit would make its unreplicated commit visible. A cancel
-    request would be worse: the COMMIT would also report success.
-    """
+    """Terminate a backend as pg_terminate_backend() does, and return whether it was signalled."""
     title = title_of(pid)
-    if not title or waits_for_standby(title):
+    if not title:
         return False
     send(pid, signal.SIGTERM)
     record(reason, f"pid {pid} {title.strip()!r}", why)

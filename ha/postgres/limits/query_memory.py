@@ -235,7 +235,7 @@ def _statm(pid: int) -> list[int]:
 
 
 def _backend(pid: int, budget: Budget) -> Backend | None:
-    """Return a backend's memory use, or None if it has exited, is small, or must be left alone."""
+    """Return a backend's memory use, or None if it has exited, is small, must be left alone, or cannot exit now."""
     if not (pages := _statm(pid)):
         return None
     mapped, resident, shared, _, _, allocated, _ = (count * PAGE_BYTES for count in pages)

@@ -86,7 +86,7 @@ class TempFiles:
         return []
 
     def _held(self) -> dict[int, int]:
-        """Return the bytes of temporary files of each running backend that may be terminated."""
+        """Return the bytes of temporary files of each running backend that may be terminated and can exit now."""
         held: Counter[int] = Counter()
         for entry in self._entries():
             if owner := OWNER.match(entry.name):

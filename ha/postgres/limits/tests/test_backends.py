@@ -8,9 +8,8 @@ import psycopg2
 import pytest
 
 from ha.base.terminations import Reason, termination_families
-from ha.commands.rotation import END_SESSIONS
 from ha.postgres.limits.backends import is_own_process, terminate
-from ha.tests.local_postgres import local_postgres, unacknowledged_commit
+from ha.tests.local_postgres import local_postgres
 
 PAGE = Path(__file__).parents[4] / "docs/reference/interventions.md"
 
@@ -45,13 +44,9 @@ def counted():
     return {sample.labels["reason"]: sample.value for sample in family.samples}
 
 
-def test_a_backend_is_terminated_only_after_its_commit_is_acknowledged(new_database, caplog):
+def test_a_termination_is_counted_and_logged(new_database, caplog):
     with local_postgres(new_database) as postgres, closing(postgres.connect()) as session:
         pid, before = session.info.backend_pid, counted()
-        with unacknowledged_commit(postgres, session, "CREATE TABLE hidden ()"):
-            assert not terminate(pid, Reason.DEAD_CLIENT, "its client is unreachable")
-            assert postgres.query(f"{END_SESSIONS} AND pid = %s", values=(["postgres"], pid)) == [(True,)]
-        assert (counted(), caplog.messages) == (before, [])
         assert terminate(pid, Reason.DEAD_CLIENT, "its client is unreachable")
         with pytest.raises(psycopg2.OperationalError):
             session.cursor().execute("SELECT pg_sleep(10)")

@@ -158,7 +158,7 @@ def test_a_full_container_stops_only_the_large_session(postgres, monkeypatch) ->
 
 
 @pytest.mark.full
-def test_a_backend_that_waits_for_a_standby_is_not_terminated(postgres, monkeypatch) -> None:
+def test_a_backend_that_waits_for_a_standby_is_not_chosen_to_free_memory(postgres, monkeypatch) -> None:
     limited = Limited(postgres, monkeypatch)
     # PL/pgSQL variables outlive a COMMIT inside their block, so the backend is large while it waits.
     block = "DO $$DECLARE held text = repeat(repeat('x', 1 << 20), 40); BEGIN CREATE TABLE hidden (); COMMIT; END$$"
