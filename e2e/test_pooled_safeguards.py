@@ -55,9 +55,7 @@ SAFEGUARDS = {
     "pooled-cut-off-off": Safeguard(
         "pgpool", switchover.test_no_client_hangs_on_a_node_that_is_cut_off, "open/"
     ),
-    "pooled-reset-off": Safeguard(
-        "pgpool", sessions.test_session_state_is_reset_after_each_transaction, r"\(True,\)"
-    ),
+    "pooled-mark-off": Safeguard("pgpool", sessions.test_a_setting_stays_with_its_client, r"\(True,\)"),
 }
 
 

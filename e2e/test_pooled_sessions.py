@@ -49,25 +49,16 @@ KEY = b"K" + struct.pack("!i", 12)
 SLEEP_S = 10
 PROPAGATED_S = 240
 """Timeout for a password change, which takes up to three minutes while sessions are open."""
-RESET_STATE = {
+SETTINGS = {
     "SET": ("SET search_path = nowhere", "current_setting('search_path') = 'nowhere'"),
     "SET of a custom name": (
         "SET app.tenant = '7'",
         "current_setting('app.tenant', true) IS NOT DISTINCT FROM '7'",
     ),
     "SET ROLE": ("SET ROLE todo", "current_setting('role') <> 'none'"),
-    "temporary table": ("CREATE TEMP TABLE mine ()", "to_regclass('pg_temp.mine') IS NOT NULL"),
-    "advisory lock": (
-        "SELECT pg_advisory_lock(6432)",
-        "EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())",
-    ),
-    "LISTEN": ("LISTEN news", "EXISTS (SELECT FROM pg_listening_channels())"),
-    "cursor WITH HOLD": (
-        "DECLARE mine CURSOR WITH HOLD FOR SELECT 1",
-        "EXISTS (SELECT FROM pg_cursors WHERE name = 'mine')",
-    ),
 }
-"""Session state that must be reset: the statement that creates it, and a condition that detects it."""
+"""Session state that a client keeps: the statement that creates it, and a condition that detects it."""
+REFUSED_STATE = "CREATE TEMP TABLE mine ()", "SELECT pg_advisory_lock(6432)", "LISTEN news"
 TRACKED_PARAMETERS = {
     "timezone": ("Asia/Tokyo", "America/Lima"),
     "client_encoding": ("LATIN1", "LATIN2"),
@@ -104,21 +95,27 @@ def client_on_backend(client: Client, pid: int) -> connection:
     raise AssertionError(f"no client was assigned backend {pid} again")
 
 
-@pytest.mark.parametrize("what", RESET_STATE)
-def test_session_state_is_reset_after_each_transaction(target: KindTarget, client: Client, what: str) -> None:
-    statement, is_there = RESET_STATE[what]
-    # Control: on the pgpool port the state persists, and the condition detects it.
-    with closing(client(target.access.clients.addresses.pool)) as plain:
-        execute(plain, statement)
-        assert execute(plain, f"SELECT {is_there}") == [(True,)]
-        execute(plain, "DISCARD ALL")
+@pytest.mark.parametrize("what", SETTINGS)
+def test_a_setting_stays_with_its_client(client: Client, what: str) -> None:
+    statement, is_there = SETTINGS[what]
     mine = client()
     [(pid,)] = execute(mine, f"{statement}; {PID}")
     assert execute(client_on_backend(client, pid), f"SELECT {is_there}") == [(False,)]
-    assert execute(mine, f"SELECT {is_there}") == [(False,)]
+    assert execute(mine, f"SELECT {is_there}, pg_backend_pid() <> {pid}") == [(True, True)]
 
 
-def test_currval_is_reset_after_each_transaction(client: Client) -> None:
+@pytest.mark.parametrize("statement", REFUSED_STATE)
+def test_other_session_state_needs_the_port_that_its_error_names(
+    target: KindTarget, client: Client, statement: str
+) -> None:
+    with pytest.raises(errors.FeatureNotSupported, match="use port 5432"):
+        execute(client(), statement)
+    plain = client(target.access.clients.addresses.pool)
+    execute(plain, statement)
+    execute(plain, "DISCARD ALL")
+
+
+def test_currval_ends_with_its_transaction(client: Client) -> None:
     mine = client()
     execute(mine, "CREATE SEQUENCE IF NOT EXISTS pooled_numbers")
     try:
@@ -180,11 +177,12 @@ def test_tracked_parameters_are_preserved_per_client(client: Client, name: str) 
     assert execute(client(), f"SHOW {name}")[0][0] not in clients
 
 
-def test_untracked_startup_options_are_refused_by_name(client: Client) -> None:
-    assert execute(client(options="-c timezone=Asia/Tokyo"), "SHOW timezone") == [("Asia/Tokyo",)]
-    for name, value in (("statement_timeout", "5s"), ("search_path", "public")):
-        with pytest.raises(psycopg2.OperationalError, match=f"unsupported startup parameter.*{name}"):
-            client(options=f"-c {name}={value}")
+def test_a_login_option_is_kept_or_refused_by_name(client: Client) -> None:
+    for name, value in (("timezone", "Asia/Tokyo"), ("statement_timeout", "5s"), ("search_path", "nowhere")):
+        assert execute(client(options=f"-c {name}={value}"), f"SHOW {name}") == [(value,)]
+        assert execute(client(), f"SHOW {name}") != [(value,)]
+    with pytest.raises(psycopg2.OperationalError, match=r"unsupported startup parameter.*enable_seqscan"):
+        client(options="-c enable_seqscan=off")
 
 
 def test_a_superuser_is_refused_and_the_monitor_is_not(target: KindTarget, client: Client) -> None:
@@ -220,7 +218,7 @@ def test_a_role_created_with_sql_can_log_in_and_change_its_password(
     alter_role("SET search_path = mine")
     sessions = [client(endpoint, user=ROLE, password=PASSWORD, sslmode="require") for endpoint in endpoints]
     for session in sessions:
-        # Query twice: a value from ALTER ROLE must survive the reset after each transaction.
+        # Query twice: a value from ALTER ROLE must outlast the first transaction.
         assert [execute(session, "SHOW search_path") for _ in range(2)] == [[("mine",)]] * 2
     alter_role(f"PASSWORD '{OTHER}'")
     for endpoint, session in zip(endpoints, sessions, strict=True):

@@ -14,7 +14,6 @@ from cluster.shell import Shell
 from e2e.conftest import Measured
 from e2e.regression.notices import only_moves_notices
 from e2e.regression.session_state import session_state_used
-from e2e.regression.subscriptions import only_makes_subscriptions_synchronous
 from e2e.regression.suites import ISOLATION, REGRESSION, Runner, Suite, runner
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
@@ -85,15 +84,11 @@ def test_only_the_documented_tests_fail(
     pod = target.access.kube.pods("pgpool")[0].name
     scripts = beside_primary.files(suite.scripts) if address == "6432" else {}
     # Tests that use session state still run, on port 5432, because later tests need their objects. On 6432 they would
-    # do damage: once SET SESSION AUTHORIZATION is lost, a statement that should be denied empties a catalog.
+    # do damage: once SET SESSION AUTHORIZATION has failed, a statement that should be denied empties a catalog.
     pooled = {name for name, script in scripts.items() if not session_state_used(script)}
     outcome = beside_primary.run(suite, kubectl.get("pod", pod)["status"]["podIP"], pooled)
     measured("tests", len(pooled & set(outcome.ran) or outcome.ran))
-    diffs = {
-        name: diff
-        for name, diff in outcome.diffs.items()
-        if not (only_moves_notices(diff) or only_makes_subscriptions_synchronous(diff))
-    }
+    diffs = {name: diff for name, diff in outcome.diffs.items() if not only_moves_notices(diff)}
     measured("differ", sorted(diffs))
     known = (EVERYWHERE | POOLED & pooled) & set(outcome.ran)
     assert set(diffs) == known, "\n".join(diff[:3000] for diff in diffs.values())
@@ -113,19 +108,3 @@ def test_only_the_documented_tests_fail(
 )
 def test_only_a_late_notice_is_no_difference(lines: str, *, is_equal: bool) -> None:
     assert only_moves_notices("--- expected\n+++ results\n@@\n" + lines.replace("|", "\n")) == is_equal
-
-
-@pytest.mark.no_faults
-@pytest.mark.parametrize(
-    ("seen", "is_equal"),
-    [
-        (" s | off | on   | dbname=a", True),
-        (" s | on  | off  | dbname=a", False),
-        (" s | off | on   | dbname=b", False),
-        ("ERROR:  tuple concurrently updated", False),
-    ],
-    ids=["synchronous", "streaming", "connection", "error"],
-)
-def test_only_a_synchronous_subscription_is_no_difference(seen: str, *, is_equal: bool) -> None:
-    diff = f"--- expected\n+++ results\n@@\n- s | off | off  | dbname=a\n+{seen}"
-    assert only_makes_subscriptions_synchronous(diff) == is_equal

@@ -1,4 +1,4 @@
-"""Detects test scripts that depend on session state, which PgBouncer's transaction pooling does not preserve."""
+"""Detects test scripts that depend on session state, which port 6432 does not keep."""
 
 from __future__ import annotations
 
@@ -7,12 +7,8 @@ import re
 __all__ = ["session_state_used"]
 
 STATEMENT = r"(?:\A|[;{])\s*"
-PRESERVED = (
-    r"LOCAL|CONSTRAINTS|TRANSACTION|TIME ?ZONE|datestyle|intervalstyle|client_encoding|application_name"
-)
 SESSION_STATE = {
-    "SET": rf"{STATEMENT}SET\s+(?!(?:{PRESERVED})\b)|\bset_config\s*\(",
-    "RESET": rf"{STATEMENT}(?:RESET\b|SET\b[^;]*\bDEFAULT\s*;)",
+    "superusers": r"\bSESSION[\s_]+AUTHORIZATION\b|\bSET\s+(?:LOCAL\s+)?ROLE\b",
     "temporary tables": r"\b(?:CREATE|REPLACE|INTO|GLOBAL|LOCAL)\s+TEMP(?:ORARY)?\b|\bpg_temp\b",
     "pg_advisory_lock()": r"\bpg_(?:try_)?advisory_lock",
     "LISTEN": rf"{STATEMENT}LISTEN\b",

@@ -197,7 +197,6 @@ class Settings:
 
     readers: int = 0
     pooled: Pooled | None = None
-    pooled_reset: bool = True
     postgres_version: int = 0
     """The major version for new data and for `ha upgrade`, or 0 for the default."""
     tls: Tls = Tls()
@@ -325,7 +324,6 @@ class Settings:
             hosts_file=_path(raw, "hosts_file", source),
             readers=_get(raw, "readers", int, source) if "readers" in raw else 0,
             pooled=_section(Pooled, raw, "pooled", source) if "pooled" in raw else None,
-            pooled_reset=raw.get("pooled_reset") is not False,
             postgres_version=_get(raw, "postgres_version", int, source) if "postgres_version" in raw else 0,
             tls=_section(Tls, raw, "tls", source) if "tls" in raw else Tls(),
             move=_get(raw, "move", dict, source) if "move" in raw else None,

@@ -15,4 +15,5 @@ _PG_init(void)
 	init_log_level();
 	init_commit_wait();
 	init_subscriptions();
+	init_pooled_session();
 }

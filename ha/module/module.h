@@ -6,3 +6,4 @@
 void init_log_level(void);
 void init_commit_wait(void);
 void init_subscriptions(void);
+void init_pooled_session(void);

@@ -119,6 +119,8 @@ class PooledPort:
             now = time.monotonic()
             is_doubted = self._gate.is_held_by(self.upstream, now) or asked_at < self._lost_at
             wanted = next_upstream(facts, self.upstream, held=self.is_held, doubted=is_doubted)
+            if wanted is not None and not facts.node(wanted.name).has_module:
+                self.pgbouncer.needs_reset = True
             try:
                 if not self.pgbouncer.running:
                     self._start(wanted, now)

@@ -34,6 +34,7 @@ from ha.pgpool.keepalive import pgbouncer_keepalive
 from ha.pgpool.lookup_role import LookupRole
 from ha.pgpool.pgbouncer_limits import CONSOLE, Limiter
 from ha.pgpool.pgbouncer_pipeline import ENVIRONMENT, PKT_BUF, SBUF_LOOPCNT, after_other_sockets, pipeline
+from ha.pgpool.pgbouncer_settings import connect_query, login_options, tracked_parameters
 from ha.postgres.sessions.platform_sessions import HOME
 from ha.postgres.sessions.sql import QueryFailed, wait
 
@@ -153,6 +154,11 @@ class Pgbouncer(Child):
         self._is_shrunk = False
         self._wait_s = WAIT_S
         self.redirects = Redirects()
+        self.needs_reset = False
+        """Whether this PgBouncer has been sent to a primary without the module, as during an upgrade from 0.16.
+
+        It stays set, because PgBouncer never sets the session's settings for a client that has logged in meanwhile.
+        """
         self._restarts, self._crashes = Restarts(), Crashes()
         self._max_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         self._lookup_role, self._lookups = LookupRole(settings), LOOKUPS
@@ -234,12 +240,15 @@ class Pgbouncer(Child):
             self._lookup_role.name,
             files(self._run),
             self.redirects,
+            self.needs_reset,
         )
 
     def _write(self, address: str, peers: Sequence[str]) -> None:
         settings = self._settings
         certificate, key = ensure(self._run, settings.pools)
         put(self._run / AUTH_FILE, auth_file(settings.secrets, self.redirects.passwords))
+        options = login_options(is_moving=settings.move is not None)
+        is_marked = not settings.failpoints.on("pooled-mark-off")
         text = fill(
             "pgbouncer.ini",
             run=self._run,
@@ -265,7 +274,10 @@ class Pgbouncer(Child):
             keepalive=pgbouncer_keepalive(),
             pkt_buf=PKT_BUF,
             sbuf_loopcnt=SBUF_LOOPCNT,
-            resets=settings.pooled_reset and not settings.failpoints.on("pooled-reset-off"),
+            resets=self.needs_reset or bool(self.redirects.databases),
+            tracked=tracked_parameters(options),
+            connect_query=connect_query(options) if is_marked else "SELECT",
+            home_connect_query=connect_query(options, except_for=[*LOOKUP_ROLES, *LOOKUP_ROLES.values()]),
         )
         put(self._run / INI, text)
 

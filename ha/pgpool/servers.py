@@ -68,7 +68,8 @@ SELECT current_setting('cluster_name'), coalesce(current_setting('kube_flask.epo
              ORDER BY 1),
        {LISTED}, coalesce(split_part(sender_host, '.', 1), ''),
        current_setting('kube_flask.open', true) IS DISTINCT FROM 'off',
-       coalesce(pg_last_wal_replay_lsn()::text, ''), ARRAY(SELECT name FROM senders ORDER BY 1)
+       coalesce(pg_last_wal_replay_lsn()::text, ''), ARRAY(SELECT name FROM senders ORDER BY 1),
+       current_setting('kube_flask.loaded', true) IS NOT DISTINCT FROM 'on'
 FROM pg_stat_get_wal_receiver()
 """
 OPTIONS = options(PINNED_PARAMETERS)
@@ -108,6 +109,7 @@ def read_node(member: str, row: Sequence[Any]) -> Node:
         is_open,
         replayed,
         connected,
+        has_module,
     ) = row
     if cluster_name != member:
         return Node(
@@ -126,6 +128,7 @@ def read_node(member: str, row: Sequence[Any]) -> Node:
         is_open=is_open,
         replayed=replayed,
         connected=tuple(connected),
+        has_module=has_module,
     )
 
 

@@ -33,6 +33,7 @@ class Node:
     is_open: it accepts clients.
     replayed: a standby's replay position.
     connected: the standbys that have a WAL sender, however far behind.
+    has_module: it has loaded ha/module, which keeps PgBouncer's clients apart.
     silent_s: for how long not even a late answer has arrived.
     login_s: how long a new login takes, as its agent reports; None if that is unknown (login_times.py).
     is_login_pending: that time is still growing.
@@ -54,6 +55,7 @@ class Node:
     address: str = ""
     replayed: str = ""
     connected: tuple[str, ...] = ()
+    has_module: bool = True
     silent_s: float = 0.0
     login_s: float | None = None
     is_login_pending: bool = False

@@ -58,8 +58,6 @@ def ha_json(settings: Settings) -> dict[str, Any]:
             "clients": settings.pgpool.pooled_clients,
             "sessions": settings.pgpool.pooled_sessions,
         },
-        # Released agents ignore an unknown key here, but would reject it inside `pooled`.
-        **({} if settings.pgpool.pooled_reset else {"pooled_reset": False}),
         **(
             {}
             if settings.postgres.version == versions.DEFAULT
@@ -126,7 +124,7 @@ def read_at_start(settings: Settings, component: str, resources: Resources | Non
     `resources` are those of the pods, if they are not the voting instances'.
     """
     # Only the pooler pods read PgBouncer's settings, so changing them restarts no PostgreSQL instance.
-    of_poolers = ("readers", "pooled", "pooled_reset")
+    of_poolers = ("readers", "pooled")
     of_instances = ("postgres_version", "restore_purpose", "restore_run_jobs")
     reloaded = ("members", "sync_standbys", *(of_instances if component == "pgpool" else of_poolers))
     at_start = {key: value for key, value in ha_json(settings).items() if key not in reloaded}

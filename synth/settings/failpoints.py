@@ -68,7 +68,7 @@ class Failpoints:
     """PgBouncer does not hold transactions after the primary fails."""
     pooled_cut_off_off: Flag = False
     """PgBouncer clients that wait for a former primary are not disconnected."""
-    pooled_reset_off: Flag = False
+    pooled_mark_off: Flag = False
     """Session state set by one PgBouncer client leaks to the next."""
     reconciler_off: Flag = False
     """The pooler's agent observes the instances but takes no action."""

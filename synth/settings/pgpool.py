@@ -65,9 +65,6 @@ class Pgpool:
     pooled_sessions: Annotated[int, IntRange(1, 1000)] = 20
     """Server connections that PgBouncer opens to the primary, per role, database and pooler pod. `max_connections` is
     not raised for them; see docs/how-to/pooling.md."""
-    pooled_reset: bool = True
-    """Whether PgBouncer resets the session after each transaction. If false, short transactions take about half the CPU
-    time, but session state leaks between clients; see docs/how-to/pooling.md."""
     min_ready_s: Annotated[int, IntRange(0, 600, "seconds")] = 35
     """How long a rollout keeps an old pooler pod after its replacement is ready, so that no DNS cache holds only
     old addresses. Where DNS answers are cached, keep it above the TTL of the cluster's DNS (30 s).

@@ -173,7 +173,6 @@ class PgpoolDict(TypedDict, total=False):
     clients_per_s: int
     pooled_clients: int
     pooled_sessions: int
-    pooled_reset: bool
     min_ready_s: int
     resources: ResourcesDict
     pods: PodsDict

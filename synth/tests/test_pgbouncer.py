@@ -129,7 +129,6 @@ def test_limits_that_cannot_fit_are_rejected_with_a_message(sets: list[str], mes
     [
         ("pgpool.pooled_clients=1000", ["pgpool"]),
         ("pgpool.pooled_sessions=50", ["pgpool"]),
-        ("pgpool.pooled_reset=false", ["pgpool"]),
         ("databases.shop=", []),
     ],
 )
@@ -140,12 +139,6 @@ def test_pgbouncer_settings_restart_no_instance(change: str, restarted: list[str
     before, after = load(), load(sets=[change])
     both = ("postgres", "pgpool")
     assert [one for one in both if read_at_start(before, one) != read_at_start(after, one)] == restarted
-
-
-def test_turning_the_reset_off_changes_no_group_that_a_released_agent_checks() -> None:
-    default, off = ha_json(load()), ha_json(load(sets=["pgpool.pooled_reset=false"]))
-    assert "pooled_reset" not in default
-    assert off == {**default, "pooled_reset": False}
 
 
 def test_a_new_role_secret_has_the_pgbouncer_keys(variant: Callable[[str], Platform]) -> None:

@@ -62,7 +62,7 @@ def unacknowledged(primary, session, statement):
 
 
 def is_hidden(primary, commit):
-    return not wait([commit], SETTLE_S).done and not primary.query("SELECT FROM orders")
+    return not wait([commit], SETTLE_S).done and not primary.query("SELECT 1 FROM orders")
 
 
 @contextmanager
@@ -121,7 +121,7 @@ def test_a_cancel_before_the_commit_rolls_back(primary, session):
         await_row(primary, "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
         session.cancel()
         assert isinstance(statement.exception(), psycopg2.errors.QueryCanceled)
-    assert not primary.query("SELECT FROM orders")
+    assert not primary.query("SELECT 1 FROM orders")
 
 
 @pytest.mark.parametrize(
@@ -164,7 +164,7 @@ def test_the_end_of_the_server_ends_the_wait_with_an_error(servers, ending, was_
 @pytest.mark.parametrize(("with_module", "is_read"), [(True, False), (False, True)])
 def test_a_backend_that_outlives_the_postmaster_reports_no_row(servers, with_module, is_read):
     # A busy loop does not notice the postmaster's death.
-    busy = "DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM orders) LOOP END LOOP; END $$"
+    busy = "DO $$ BEGIN WHILE NOT EXISTS (SELECT 1 FROM orders) LOOP END LOOP; END $$"
     with ThreadPoolExecutor(1) as thread, without_standby(servers, with_module=with_module) as (primary, _):
         reader = thread.submit(primary.query, busy)
         await_row(primary, "SELECT FROM pg_stat_activity WHERE query LIKE 'DO%' AND state = 'active'")

@@ -36,7 +36,7 @@ def write(publisher, statement="INSERT INTO orders VALUES (1)"):
     """Return a query that has a row once the subscriber has reported this change as stored."""
     publisher.query(statement)
     [(lsn,)] = publisher.query("SELECT pg_current_wal_lsn()")
-    return f"SELECT FROM pg_replication_slots WHERE slot_name = 's' AND confirmed_flush_lsn >= '{lsn}'"
+    return f"SELECT 1 FROM pg_replication_slots WHERE slot_name = 's' AND confirmed_flush_lsn >= '{lsn}'"
 
 
 def assert_waits(primary, publisher, is_reported, visible=0):

@@ -78,7 +78,7 @@ class Pooler(Pgbouncer):
         pgbouncer_process.wait(session, deadline + 5)
         return session
 
-    def log_in(self, user, database):
+    def log_in(self, user, database, **options):
         session = psycopg2.connect(
             host=HERE,
             port=self._pooled.port,
@@ -86,6 +86,7 @@ class Pooler(Pgbouncer):
             password="secret",
             dbname=database,
             sslmode="disable",
+            **options,
         )
         session.autocommit = True
         return session
@@ -96,7 +97,7 @@ class Pooler(Pgbouncer):
 
 
 @contextmanager
-def pooler_for(server, monkeypatch):
+def pooler_for(server, monkeypatch, **changed):
     fill = pgbouncer_process.fill
     monkeypatch.setattr(pgbouncer_process, "fill", lambda *a, **k: fill(*a, **k) + "admin_users = monitor\n")
     monkeypatch.setattr(pgbouncer_process, "PGBOUNCER", str(image_program("pgpool", "pgbouncer")))
@@ -108,6 +109,7 @@ def pooler_for(server, monkeypatch):
         secrets=Secrets(monitor_password="secret"),
         postgres=Postgres(220, 128),
         pgpool=replace(SETTINGS.pgpool, num_init_children=50),
+        **changed,
     )
     with tempfile.TemporaryDirectory() as run, ThreadPoolExecutor(1) as thread:
         pooler, stop = Pooler(settings, Pooled(port, 500, 20), Path(run), lambda: None), threading.Event()

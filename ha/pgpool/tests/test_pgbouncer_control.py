@@ -69,7 +69,7 @@ class Console:
     """A fake PgBouncer that records the commands that change its state."""
 
     def __init__(self) -> None:
-        self.running = self.is_paused = self.is_silent = self.is_using_cpu = False
+        self.running = self.is_paused = self.is_silent = self.is_using_cpu = self.needs_reset = False
         self.transactions: list[object] = []
         self.done: list[str] = []
         self.login_checks, self.wait_s = 0, 30
@@ -155,6 +155,14 @@ def test_a_hold_lasts_until_the_next_primary(pool: Pool) -> None:
     assert pool.sees("? P2@4 S2@4") == ["pause", "cut off", "resume"]
     assert not pool.port.is_held
     assert pool.port.held_s > 0
+
+
+def test_sessions_are_reset_from_the_first_primary_without_the_module_on(pool):
+    pool.port.follow(facts("S2@4 P2@4 S2@4", has_module=False), time.monotonic())
+    assert not pool.console.needs_reset
+    pool.port.follow(facts("P3@5 S3@5 S3@5", has_module=False), time.monotonic())
+    pool.sees("S4@6 P4@6 S4@6")
+    assert pool.console.needs_reset
 
 
 def test_clients_may_wait_for_a_whole_major_upgrade_and_then_as_usual(pool):

@@ -67,6 +67,7 @@ def row(**change: Any) -> tuple[Any, ...]:
         "open": True,
         "replayed": "",
         "connected": [],
+        "has_module": True,
     }
     return tuple((known | more | change).values())
 

@@ -1,0 +1,34 @@
+/* What the files on PgBouncer's server connections call in each other. pooled_session.c calls the others. */
+#pragma once
+
+#include "module.h"
+
+#include "nodes/parsenodes.h"
+#include "utils/guc.h"
+
+/* The end of every error that transaction pooling causes. It is no hint, because many drivers do not show hints. */
+#define USE_5432 "; use port 5432 for this"
+
+/* pooled_settings.c */
+void init_settings(void);
+void start_settings(const char *login_options);
+void report_empty_settings(void);
+bool take_saved_settings(VariableSetStmt *statement, const char *query);
+void restore_login_options(GucAction action);
+void commit_settings(void);
+void report_settings(void);
+
+/* pooled_statements.c */
+void start_statements(void);
+void note_parsed_statement(void);
+void note_sql_statement(const char *name);
+void deallocate_sql_statement(const char *name);
+bool is_expired_statement(const char *query);
+void drop_statements(void);
+
+/* pooled_random.c */
+void start_random(void);
+void drop_seed(void);
+
+/* pooled_advisory_locks.c */
+bool holds_session_advisory_lock(void);

@@ -1,0 +1,71 @@
+/* Let setseed() last for one transaction, and give its client an error in place of other numbers later. */
+#include "pooled.h"
+
+#include "catalog/objectaccess.h"
+#include "common/pg_prng.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "utils/guc_tables.h"
+
+/* A setting, so that it goes with the client. */
+#define LOST_SEED "kube_flask.lost_seed"
+
+static bool is_seeded;
+static object_access_hook_type next_access_hook;
+static GucRealCheckHook next_check_hook;
+
+static bool
+is_random(Oid function)
+{
+	return function == F_RANDOM_ || function == F_RANDOM_NORMAL || function == F_RANDOM_INT4_INT4 ||
+		function == F_RANDOM_INT8_INT8 || function == F_RANDOM_NUMERIC_NUMERIC;
+}
+
+static bool
+has_lost_seed(void)
+{
+	const char *value = GetConfigOption(LOST_SEED, true, false);
+
+	return value && value[0] != '\0';
+}
+
+static void
+check_function(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
+{
+	if (access == OAT_FUNCTION_EXECUTE && object == F_SETSEED)
+		is_seeded = true;
+	if (access == OAT_FUNCTION_EXECUTE && is_random(object) && !is_seeded && has_lost_seed())
+		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				errmsg("the seed of random() cannot outlast a transaction at port 6432" USE_5432),
+				errhint("Call setseed() in this transaction, or run RESET " LOST_SEED " for unseeded numbers."));
+	if (next_access_hook)
+		next_access_hook(access, catalog, object, column, argument);
+}
+
+static bool
+check_seed(double *value, void **extra, GucSource source)
+{
+	is_seeded |= source >= PGC_S_INTERACTIVE;
+	return next_check_hook(value, extra, source);
+}
+
+void
+drop_seed(void)
+{
+	if (!is_seeded)
+		return;
+	DirectFunctionCall1(setseed, Float8GetDatum(pg_prng_double(&pg_global_prng_state)));
+	SetConfigOption(LOST_SEED, "on", PGC_USERSET, PGC_S_SESSION);
+	is_seeded = false;
+}
+
+void
+start_random(void)
+{
+	auto seed = (struct config_real *) find_option("seed", false, false, ERROR);
+
+	next_check_hook = seed->check_hook;
+	seed->check_hook = check_seed;
+	next_access_hook = object_access_hook;
+	object_access_hook = check_function;
+}
