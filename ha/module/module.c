@@ -16,4 +16,6 @@ _PG_init(void)
 	init_commit_wait();
 	init_subscriptions();
 	init_pooled_session();
+	init_failover_slots();
+	init_slot_copies();
 }
