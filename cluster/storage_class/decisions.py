@@ -213,7 +213,7 @@ def _missing_data(earlier: Instance, now: Observation) -> Iterator[str]:
         if one.slots is None or primary.slots is None:
             yield "the replication slots cannot be listed"
         elif lacking := sorted(primary.slots - one.slots):
-            yield f"{one.name} has no copy yet of the replication slot {lacking[0]}, and makes one while it is read"
+            yield f"{one.name} has no copy yet of the replication slot {lacking[0]}"
 
 
 def _only_here(one: Instance) -> str:
@@ -226,7 +226,7 @@ def _only_here(one: Instance) -> str:
     if one.own_slots:
         return (
             f"{one.name} has the logical replication slot {one.own_slots[0]} without `failover`, so no other instance "
-            "has it: drop it, or replace it on the primary with one that has `failover`"
+            "has it: drop it, or replace it with one on the primary"
         )
     return ""
 

@@ -137,6 +137,11 @@ DISK_LIMIT_S = 300.0
 
 # Switchovers.
 
+SLOT_COPIES_S = 10.0
+"""How long a switchover waits for the standbys' copies of the logical slots, while clients are served. A copy takes
+under a second, unless the standby lacks the slot's WAL."""
+HURRIED_SLOT_COPIES_S = 1.0
+"""Replaces SLOT_COPIES_S when the primary's volume is about to fill."""
 TAKE_OVER_S = 6.0
 """The timeout of one attempt: the standby's election (2 s at most) and its promotion."""
 TRY_FOR_S = 8.0

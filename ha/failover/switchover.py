@@ -1,9 +1,9 @@
 """Planned switchover: for a drain, a rollout, `ha switchover`, a full volume, corrupt pages, or scaling.
 
-The steps (failover.md, rule 14): wait for low CPU load, write a checkpoint, pause PgBouncer, and shut down in fast
-mode, which sends all WAL to the standbys. Then ask a standby that has the shutdown checkpoint to start an ordinary
-election, in which this stopped instance is one of the voters. A request that arrives late, or during an unplanned
-failover, has no effect.
+The steps (failover.md, rule 14): wait for low CPU load, write a checkpoint, wait for the standbys' copies of the
+logical slots, pause PgBouncer, and shut down in fast mode, which sends all WAL to the standbys. Then ask a standby that
+has the shutdown checkpoint to start an ordinary election, in which this stopped instance is one of the voters. A
+request that arrives late, or during an unplanned failover, has no effect.
 
 The wait for low CPU load is for drains. A drain evicts all pods of a node at once, so their replacements start just
 when the switchover would run, and each of its steps would wait for a CPU. The primary serves clients during that wait.
@@ -22,7 +22,7 @@ from dataclasses import dataclass
 import psycopg2
 
 from ha.base.settings import MAX_VOTERS, Member, Settings
-from ha.base.timeouts import TAKE_OVER_S, TRY_FOR_S
+from ha.base.timeouts import HURRIED_SLOT_COPIES_S, SLOT_COPIES_S, TAKE_OVER_S, TRY_FOR_S
 from ha.failover.election import ElectionResult
 from ha.failover.election_timing import is_election_under_way
 from ha.failover.pause_pgbouncer import PgBouncerPause
@@ -98,6 +98,7 @@ def candidates(
     ordinal: int = 0,
     slow: Mapping[str, int] | None = None,
     slow_flushes: Collection[str] = (),
+    without_slots: Collection[str] = (),
 ) -> list[str]:
     """Return the streaming standbys, best switchover target first.
 
@@ -106,13 +107,16 @@ def candidates(
     with much WAL to replay. Each of these can stop writes, while `slow_flushes` only delay them, and so decide between
     equals. Ties go to the next ordinal above the primary's, which a rollout has updated already, and else to the
     lowest, which it reaches last. Any of them will do: a fast shutdown waits until each has flushed all WAL.
+
+    Only those `without_slots` come later still, because the consumer of a lost logical slot would skip changes.
     """
     able = [r for r in replicas if r.state == "streaming" and wanted in (None, r.name)]
 
     def rank(replica: Replica) -> tuple[int, ...]:
         name, turn = replica.name, (Member(replica.name).ordinal - ordinal) % MAX_VOTERS
         lag_bytes = max(replica.lag_bytes, SMALL_LAG_BYTES)
-        return (slow or {}).get(name, 0), name in short, name in large, lag_bytes, name in slow_flushes, turn
+        stops_writes = (slow or {}).get(name, 0), name in short, name in large, lag_bytes
+        return name in without_slots, *stops_writes, name in slow_flushes, turn
 
     return [replica.name for replica in sorted(able, key=rank)]
 
@@ -185,10 +189,13 @@ class Switchover:
             return ElectionResult(None, why)
         self.prepare(hurry=hurry, calm_s=calm_s)
         slow = SlowStandbys() if wanted or hurry else self._measure_standbys()
+        without_slots = self._control.logical_slots.await_copies(
+            candidates(self._replicas(), wanted), HURRIED_SLOT_COPIES_S if hurry else SLOT_COPIES_S
+        )
         # The checkpoint may have taken minutes, in which a standby failed.
         if why := self._why_not(wanted, resize):
             return ElectionResult(None, why)
-        return self._transfer(wanted, resize, slow, hurry=hurry)
+        return self._transfer(wanted, resize, slow, without_slots, hurry=hurry)
 
     def prepare(self, *, hurry: bool = False, calm_s: float = CALM_WITHIN_S) -> None:
         """Prepare a short shutdown while clients are served."""
@@ -203,7 +210,13 @@ class Switchover:
         return find_slow_standbys(self._settings, self._server, names) if len(names) > 1 else SlowStandbys()
 
     def _transfer(
-        self, wanted: str | None, resize: Resize | None, slow: SlowStandbys, *, hurry: bool
+        self,
+        wanted: str | None,
+        resize: Resize | None,
+        slow: SlowStandbys,
+        without_slots: list[str],
+        *,
+        hurry: bool,
     ) -> ElectionResult:
         """Pause PgBouncer, stop PostgreSQL and have a standby take over."""
         try:
@@ -218,7 +231,7 @@ class Switchover:
                 self._control.announce()
                 self._control.pace.alert()
                 log.info("decision hand over %s to %s", epoch, wanted or "the best standby")
-                able = self._candidates(wanted, slow)
+                able = self._candidates(wanted, slow, without_slots)
                 self._volume.release_reserve_if_full()
                 self._control.stop("switchover in progress")
             # The vote lock is released here: if a standby is down, the election needs this instance's own vote.
@@ -226,12 +239,14 @@ class Switchover:
         finally:
             self._voter.handing_over = False
 
-    def _candidates(self, wanted: str | None, measured: SlowStandbys) -> list[str]:
+    def _candidates(self, wanted: str | None, measured: SlowStandbys, without_slots: list[str]) -> list[str]:
         statuses, ordinal = self._answers(), self._settings.self_member.ordinal
         unfit, large = _unfit(statuses), with_higher_limits(statuses)
         slow = dict.fromkeys(measured.logins, 1)
         slow |= {name: one.login_rank for name, one in statuses.items() if one and one.has_slow_logins}
-        return candidates(self._replicas(), wanted, unfit, large, ordinal, slow, measured.flushes)
+        return candidates(
+            self._replicas(), wanted, unfit, large, ordinal, slow, measured.flushes, without_slots
+        )
 
     def _answers(self) -> Answers:
         """Return the statuses of the other voting instances. Only they can become primary."""

@@ -47,7 +47,7 @@ def test_slow_flushes_decide_only_between_otherwise_equal_standbys(
     monkeypatch.setattr(switchover, "_replicas", lambda: replicas)
     monkeypatch.setattr(switchover, "_answers", lambda: answers)
     monkeypatch.setattr(switchover, "_settings", SimpleNamespace(self_member=Member(f"postgres-{ordinal}")))
-    assert switchover._candidates(None, SlowStandbys(flushes=["postgres-2"]))[0] == first
+    assert switchover._candidates(None, SlowStandbys(flushes=["postgres-2"]), [])[0] == first
 
 
 def test_the_query_of_the_lags_is_valid(postgres):

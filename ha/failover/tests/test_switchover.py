@@ -72,6 +72,12 @@ def test_a_standby_with_slow_logins_comes_after_all_others() -> None:
     assert candidates(replicas, None, slow={"postgres-1": 2, "postgres-2": 1})[-1] == "postgres-1"
 
 
+def test_a_standby_without_a_logical_slot_comes_after_a_slow_one() -> None:
+    replicas = [Replica(f"postgres-{i}", "streaming", "quorum", i) for i in (1, 2)]
+    ranked = candidates(replicas, None, slow={"postgres-2": 2}, without_slots=["postgres-1"])
+    assert ranked == ["postgres-2", "postgres-1"]
+
+
 def test_a_standby_low_on_disk_space_is_the_last_choice() -> None:
     replicas = [Replica(f"postgres-{i}", "streaming", "quorum", i) for i in (1, 2)]
     assert candidates(replicas, None, short=["postgres-1"]) == ["postgres-2", "postgres-1"]

@@ -1,7 +1,7 @@
-"""Let consumers of logical replication slots with `failover` resume after a failover without missing changes.
+"""Let consumers of logical replication slots resume after a failover without missing changes.
 
-PostgreSQL synchronizes these slots to each standby (sync_replication_slots). The agents guarantee the rest. Below, k is
-the number of standbys that must acknowledge a commit.
+The module gives each slot the flag `failover` (ha/module/failover_slots.c), and PostgreSQL synchronizes it to each
+standby. The agents guarantee the rest. Below, k is the number of standbys that must acknowledge a commit.
 
 **A consumer never receives a change that the next primary lacks.** PostgreSQL sends a change once every slot in
 synchronized_standby_slots has flushed it. The list names the standbys that stream in this epoch, if there are at least
@@ -13,7 +13,8 @@ PostgreSQL starts with the nonexistent slot, and every slot belongs to one epoch
 instance that cannot vote, so a clone waits until its slot has left the list (`is_awaited`).
 
 **Each standby has a copy of each slot.** Obstacles to synchronization are removed once the standby follows another
-primary (slot_copies.py). Until then a former primary might be reelected, and would need its own slots again.
+primary (slot_copies.py). Until then a former primary might be reelected, and would need its own slots again. A
+switchover waits for the copies.
 
 **None of this delays a failover.** It runs in separate threads without the vote lock, and changes no parameter that an
 election depends on.
@@ -124,7 +125,7 @@ class LogicalSlots:
         """Warnings for the operator about this instance's replication slots."""
         lacking = self._copies.lacking if self._sampler.status.role == "standby" else ()
         copies = (
-            f"{self._settings.me} has no copy yet of the replication slot {name}, and makes one while it is read"
+            f"{self._settings.me} has no copy yet of the replication slot {name}"
             for name in lacking
         )
         return (*copies, *self._abandoned)
@@ -150,6 +151,19 @@ class LogicalSlots:
             clear_stale_xmins(self._settings, self._server)
         if following is not None and status.streaming and self._is_logical:
             self._copies.repair(self._voter.owner(following))
+
+    def await_copies(self, standbys: Collection[str], within_s: float) -> list[str]:
+        """Before a switchover, wait until these standbys have the logical slots. Return those that may lack one."""
+        try:
+            if not self._is_logical:
+                return []
+            lacking = self._copies.await_on([self._settings.member(name) for name in standbys], within_s)
+        except (psycopg2.Error, OSError) as error:
+            log.warning("could not list the logical slots before the switchover: %s", str(error).strip())
+            return []
+        if lacking:
+            log.warning("standbys without a copy of every logical slot: %s", ", ".join(lacking))
+        return lacking
 
     def _update_list(self, epoch: Epoch, status: NodeStatus) -> None:
         """List the streaming standbys' slots. Reload only on a change, since a reload affects every backend."""

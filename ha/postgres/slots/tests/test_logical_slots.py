@@ -167,6 +167,15 @@ def test_a_standby_maintains_its_slot_copies_and_warns_of_missing_ones(
     assert (copies.seen, slots.problems, leading) == (seen, (), ["a primary"])
 
 
+@pytest.mark.parametrize(("wal_level", "lacking"), [("logical", ["postgres-2"]), ("replica", [])])
+def test_a_switchover_looks_for_slot_copies_only_with_logical_wal(
+    settings: Settings, wal_level: str, lacking: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slots = Slots(settings, wal_level)
+    monkeypatch.setattr(slots._copies, "await_on", lambda standbys, _: [one.name for one in standbys])
+    assert slots.await_copies(["postgres-2"], 1) == lacking
+
+
 def test_output_plugins_in_the_image_are_allowed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, content in (("wal2json", b"\0_PG_output_plugin_init\0"), ("pgcrypto", b"\0_PG_init\0")):
         (tmp_path / f"{name}.so").write_bytes(content)

@@ -1,78 +1,64 @@
-"""Tests for the repairs that unblock logical slot synchronization on a standby."""
+"""Tests for the comparison of a standby's logical slots with the primary's, and for a switchover's wait."""
 
 from __future__ import annotations
 
+import threading
+import time
 from typing import Any
 
-import psycopg2.errors
+import psycopg2
 import pytest
 
-from ha.base.settings import Settings
+from ha.base.settings import Member, Settings
 from ha.postgres.data_directory import Volume
 from ha.postgres.slots import slot_copies
 from ha.postgres.slots.slot_copies import Repairs, Slot, SlotCopies, needed_repairs
 from ha.tests.stand_ins import Postgres
 
-THERE = Slot("shop", 100, failover=True)
-COPY = Slot("shop", 100, failover=True, is_copy=True)
-NOTHING = Repairs((), {}, ())
+THERE = Slot("shop", failover=True)
+COPY = Slot("shop", failover=True, is_copy=True)
+READ = Slot("shop", reader=7, failover=True)
+LACKING = Repairs(lacking=("shop",))
 
 
 @pytest.mark.parametrize(
     ("mine", "theirs", "expected"),
     [
-        pytest.param([COPY], [THERE], NOTHING, id="in sync"),
-        pytest.param([], [THERE], Repairs((), {}, ("shop",)), id="new"),
-        pytest.param([], [Slot("shop")], NOTHING, id="a slot without failover is not synchronized"),
+        pytest.param([COPY], [THERE], Repairs(), id="in sync"),
+        pytest.param([], [THERE], LACKING, id="new"),
+        pytest.param([], [Slot("shop")], LACKING, id="the primary does not set the flag yet"),
+        pytest.param([], [Slot("shop", failover=True, is_lasting=False)], Repairs(), id="invalidated"),
+        pytest.param([Slot("shop", is_copy=True, is_lasting=False)], [THERE], LACKING, id="not complete yet"),
+        pytest.param([THERE], [THERE], LACKING, id="left from its time as primary, and about to be a copy"),
+        pytest.param([READ], [], Repairs(disconnected=(READ,)), id="left from its time as primary, and read"),
         pytest.param(
-            [], [Slot("shop", failover=True, is_good=False)], NOTHING, id="the primary's slot is invalidated"
+            [Slot("shop")], [THERE], Repairs(dropped=("shop",), lacking=("shop",)), id="same name, no flag"
         ),
-        pytest.param(
-            [Slot("shop", 100, failover=True, is_copy=True, is_good=False)],
-            [THERE],
-            Repairs((), {}, ("shop",)),
-            id="not complete yet",
-        ),
-        pytest.param([THERE], [], Repairs((THERE,), {}, ()), id="left from its time as primary"),
-        pytest.param(
-            [THERE], [THERE], Repairs((THERE,), {}, ("shop",)), id="left from its time as primary, same name"
-        ),
-        pytest.param(
-            [Slot("shop")], [THERE], Repairs((Slot("shop"),), {}, ("shop",)), id="same name, without failover"
-        ),
-        pytest.param(
-            [Slot("shop", reader=7)],
-            [THERE],
-            Repairs((), {}, ("shop",)),
-            id="a consumer reads from the standby",
-        ),
-        pytest.param([Slot("receivewal")], [THERE], Repairs((), {}, ("shop",)), id="an unrelated slot"),
-        pytest.param(
-            [Slot("shop", 150, failover=True, is_copy=True)],
-            [THERE],
-            Repairs((), {"shop": 150}, ()),
-            id="its consumer has not reconnected since the failover",
-        ),
-        pytest.param(
-            [Slot("shop", 150, failover=True, is_copy=True)],
-            [Slot("shop", 100, reader=7, failover=True)],
-            NOTHING,
-            id="its consumer is back and catches up",
-        ),
+        pytest.param([Slot("shop", reader=7)], [THERE], LACKING, id="a consumer reads from the standby"),
+        pytest.param([Slot("receivewal")], [THERE], LACKING, id="an unrelated slot"),
     ],
 )
-def test_conflicting_slots_are_dropped_and_lagging_slots_are_advanced(
+def test_missing_copies_are_found_and_their_obstacles_removed(
     mine: list[Slot], theirs: list[Slot], expected: Repairs
 ) -> None:
     assert needed_repairs(mine, theirs) == expected
 
 
-class Session:
-    """A fake session that returns the given slot rows, and records the parameters of other statements."""
+def test_a_read_replica_keeps_its_own_slot_of_the_same_name() -> None:
+    assert needed_repairs([Slot("shop")], [THERE], is_voting=False) == LACKING
 
-    def __init__(self, *rows: tuple[Any, ...]) -> None:
-        self.rows, self.done = list(rows), list[tuple[Any, ...]]()
-        self.busy = ""
+
+def row(
+    name: str, *, reader: int | None = None, failover: bool = True, is_copy: bool = False
+) -> tuple[Any, ...]:
+    return name, reader, failover, is_copy, True
+
+
+class Session:
+    """A fake session that returns the given slot rows after `late` queries, and records other statements' values."""
+
+    def __init__(self, *rows: tuple[Any, ...], late: int = 0) -> None:
+        self.rows, self.late, self.done = list(rows), late, list[tuple[Any, ...]]()
 
     def __enter__(self) -> Session:
         return self
@@ -86,12 +72,11 @@ class Session:
 
     def execute(self, statement: str, values: tuple[Any, ...] = ()) -> None:
         if values:
-            if self.busy in values:
-                raise psycopg2.errors.ObjectInUse("replication slot is active")
             self.done.append(values)
 
     def fetchall(self) -> list[tuple[Any, ...]]:
-        return self.rows
+        self.late -= 1
+        return self.rows if self.late < 0 else []
 
 
 class FakeServer(Postgres):
@@ -104,19 +89,55 @@ class FakeServer(Postgres):
         return self.session.fetchall()
 
 
-def test_a_slot_in_use_does_not_block_the_repair_of_other_slots(
+def copies_with(settings: Settings, local: Session) -> SlotCopies:
+    server = FakeServer(settings, Volume(settings.volume), lambda: None)
+    server.session = local
+    return SlotCopies(settings, server)
+
+
+def test_a_standby_disconnects_a_stale_consumer_and_drops_a_namesake(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    there = Session(*((name, "0/10", None, True, False, True) for name in ("back", "gone", "young")))
-    there.busy = "back"
-    server = FakeServer(settings, Volume(settings.volume), lambda: None)
-    server.session = Session(
-        *((name, "0/20", None, True, True, True) for name in ("back", "gone")),
-        ("mine", "0/20", 4711, True, False, True),
-    )
-    monkeypatch.setattr(slot_copies, "connect_to", lambda *_: there)
-    copies = SlotCopies(settings, server)
+    here = Session(row("copied", is_copy=True), row("mine", reader=4711), row("old", failover=False))
+    monkeypatch.setattr(slot_copies, "connect_to", lambda *_: Session(row("copied"), row("old")))
+    copies = copies_with(settings, here)
     copies.repair(settings.peers[0])
-    assert there.done == [("gone", "0/20")]
-    assert server.session.done == [(4711,), ("mine",)]
-    assert copies.lacking == ("young",)
+    assert (here.done, copies.lacking) == ([(4711,), ("old",)], ("old",))
+
+
+def test_a_switchover_waits_only_until_the_copies_exist(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(slot_copies, "connect_to", lambda *_: Session(row("shop", is_copy=True), late=2))
+    start = time.monotonic()
+    assert copies_with(settings, Session(row("shop"))).await_on(settings.peers, 60) == []
+    assert time.monotonic() - start < 30
+
+
+@pytest.mark.parametrize("fault", ["lacks the copy", "hangs", "refuses"])
+def test_a_switchover_waits_for_a_bad_standby_only_until_the_deadline(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    bad, ended = settings.peers[0], threading.Event()
+
+    def connect(_: Settings, standby: Member) -> Session:
+        if standby != bad:
+            return Session(row("shop", is_copy=True))
+        if fault == "refuses":
+            raise psycopg2.OperationalError
+        if fault == "hangs":
+            ended.wait()
+        return Session()
+
+    monkeypatch.setattr(slot_copies, "connect_to", connect)
+    assert copies_with(settings, Session(row("shop"))).await_on(settings.peers, 0.2) == [bad.name]
+    ended.set()
+
+
+def test_a_switchover_without_logical_slots_queries_no_standby(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    queried: list[object] = []
+    monkeypatch.setattr(slot_copies, "connect_to", lambda *given: queried.append(given))
+    physical = Session(("node_1000_epoch_5", 7, False, False, False))
+    assert (copies_with(settings, physical).await_on(settings.peers, 60), queried) == ([], [])
