@@ -1,12 +1,10 @@
-"""A logical decoding consumer misses no committed row when a standby and then the primary fail.
-
-A second consumer stops permanently. Its abandoned slot must not affect the first consumer or the cluster.
-"""
+"""A logical decoding consumer misses no committed row in switchovers and failovers."""
 
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 
@@ -15,7 +13,7 @@ from chaos.run import Recording
 from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import Kubectl
-from e2e.support.platform import primary, psql, wait_new_primary
+from e2e.support.platform import primary, psql, switch_over, wait_new_primary
 from e2e.support.waiting import TRANSIENT_ERRORS, eventually
 
 NAME = "e2e_changes"
@@ -29,12 +27,8 @@ BATCH = 10
 PAUSE_S = 1.0
 ARRIVES_S = 15
 """Timeout for a row to reach the consumer. A frozen standby counts as failed after 3 s; the rest is margin."""
-COPIED_S = 180
-"""Timeout for slot synchronization, which took up to 80 s on a heavily overloaded machine.
-
-A standby checks every 10 s, and keeps its copy of a new slot only once the consumer has passed the copy's start
-position.
-"""
+COPIED_S = 60
+"""Timeout for slot synchronization. If a standby's worker could not reach the primary, it starts again after 20 s."""
 SET_TIMEOUT = "SET statement_timeout = '5s'"
 CHANGES = f"""
 SELECT lsn, substring(data FROM 'n.integer.:([0-9]+)') FROM pg_logical_slot_peek_changes('{NAME}', NULL, NULL)
@@ -43,7 +37,15 @@ COPIES = f"""
 SELECT count(*) FROM pg_replication_slots WHERE slot_name IN ('{NAME}', '{ABANDONED}') AND synced AND NOT temporary
 """
 CREATE_SLOT = "SELECT pg_create_logical_replication_slot('{}', 'test_decoding', failover => true)"
-ADVANCE = f"SELECT pg_replication_slot_advance('{ABANDONED}', pg_current_wal_lsn())"
+CREATE_PLAIN_SLOT = "SELECT pg_create_logical_replication_slot('{}', 'test_decoding')"
+NOW = "SELECT extract(epoch FROM clock_timestamp())"
+AWAIT_COPY = """
+DO $$BEGIN
+    WHILE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{}' AND synced AND NOT temporary) LOOP
+        PERFORM pg_sleep(0.01);
+    END LOOP;
+END$$
+"""
 ADVANCE_FOREVER = (
     f"DO $$BEGIN LOOP PERFORM pg_replication_slot_advance('{ABANDONED}', pg_current_wal_lsn());"
     " END LOOP; END$$"
@@ -139,16 +141,14 @@ def levels(target: KindTarget, kubectl: Kubectl) -> set[str]:
     return {psql(kubectl, instance, "SHOW wal_level")[0] for instance in target.facts().members}
 
 
-def wait_copied(target: KindTarget, kubectl: Kubectl, consumer: Consumer) -> None:
-    """Wait until both standbys have synchronized both slots, which requires advancing the slots."""
+def wait_copied(target: KindTarget, kubectl: Kubectl) -> None:
+    """Wait until both standbys have synchronized both slots."""
     standbys = [instance for instance in target.facts().members if instance != primary(target).name]
-
-    def copies() -> list[str]:
-        consumer.read()
-        psql(kubectl, primary(target).name, ADVANCE)
-        return [psql(kubectl, standby, COPIES)[0] for standby in standbys]
-
-    eventually(copies, lambda seen: set(seen) == {"2"}, within=COPIED_S)
+    eventually(
+        lambda: {psql(kubectl, standby, COPIES)[0] for standby in standbys},
+        lambda seen: seen == {"2"},
+        within=COPIED_S,
+    )
 
 
 def switch_over_and_check_slots(
@@ -174,6 +174,7 @@ def switch_over_and_check_slots(
 def test_a_consumer_misses_nothing(
     target: KindTarget, kubectl: Kubectl, recorded: Recorded, measured: Measured
 ) -> None:
+    """A standby and then the primary fail. A second consumer stops for good, which must not affect the first."""
     writer, consumer = Writer(target, kubectl), Consumer(target, kubectl)
     with recorded("two-failovers") as live:
         alter_system(target, kubectl, "SET wal_level = logical", "1")
@@ -185,14 +186,14 @@ def test_a_consumer_misses_nothing(
             slots = [CREATE_SLOT.format(name) for name in (NAME, ABANDONED)]
             psql(kubectl, old.name, "CREATE TABLE changes (n int PRIMARY KEY)", *slots, database=NAME)
             with writer.writing():
-                wait_copied(target, kubectl, consumer)
+                wait_copied(target, kubectl)
 
                 paused = live.inject("node-paused", "standby")
                 live.hold(PAUSE_S)
                 consumer.catch_up(writer, ARRIVES_S)
                 live.heal(paused)
                 assert live.wait_healthy() == []
-                wait_copied(target, kubectl, consumer)
+                wait_copied(target, kubectl)
 
                 live.inject("pod-lost", old.name)
                 wait_new_primary(target, old)
@@ -200,7 +201,7 @@ def test_a_consumer_misses_nothing(
                 consumer.catch_up(writer, ARRIVES_S)
                 assert live.wait_healthy() == []
                 # The old primary must have replaced its own slot with a copy of the new primary's.
-                wait_copied(target, kubectl, consumer)
+                wait_copied(target, kubectl)
                 switch_over_and_check_slots(target, kubectl, live, consumer)
             consumer.catch_up(writer, ARRIVES_S)
             measured("rows", len(writer.committed))
@@ -215,6 +216,63 @@ def test_a_consumer_misses_nothing(
             assert psql(kubectl, standby, "SHOW wal_level") == ["logical"]
         finally:
             clean_up(target, kubectl)
+        restart_all(target, kubectl, live)
+    assert levels(target, kubectl) == {"replica"}
+
+
+def seconds_until_copied(target: KindTarget, kubectl: Kubectl, slot: str) -> float:
+    """Create a slot, and return the time until both standbys have it. kind's nodes share one clock."""
+    name = primary(target).name
+    standbys = [instance for instance in target.facts().members if instance != name]
+    limit = f"SET statement_timeout = '{COPIED_S}s'"
+    waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE '%synced%'"
+    with ThreadPoolExecutor(len(standbys)) as threads:
+        copied = [threads.submit(psql, kubectl, one, limit, AWAIT_COPY.format(slot), NOW) for one in standbys]
+        for one in standbys:
+            eventually(partial(psql, kubectl, one, waiting), lambda seen: seen == ["1"], within=COPIED_S)
+        created = psql(kubectl, name, CREATE_PLAIN_SLOT.format(slot), NOW, database=NAME)[-1]
+    return max(float(one.result()[-1]) for one in copied) - float(created)
+
+
+def test_a_slot_without_failover_survives_although_it_is_never_read(
+    target: KindTarget, kubectl: Kubectl, recorded: Recorded, measured: Measured
+) -> None:
+    """The slot meets a switchover right after its creation, a failover, and a switchover to a new clone."""
+    writer, consumer = Writer(target, kubectl), Consumer(target, kubectl)
+    with recorded("two-failovers") as live:
+        alter_system(target, kubectl, "SET wal_level = logical", "1")
+        restart_all(target, kubectl, live)
+        first = primary(target).name
+        psql(kubectl, first, f"CREATE DATABASE {NAME}")
+        try:
+            table, row = "CREATE TABLE changes (n int PRIMARY KEY)", "INSERT INTO changes VALUES (1000000)"
+            psql(kubectl, first, table, CREATE_PLAIN_SLOT.format(NAME), row, database=NAME)
+            with writer.writing():
+                old = switch_over(target, kubectl)
+                live.wait_steady(DEADLINES.served)
+                assert live.wait_healthy() == []
+                measured("copied_s", round(seconds_until_copied(target, kubectl, ABANDONED), 2))
+
+                live.inject("pod-lost", old.name)
+                new = wait_new_primary(target, old).name
+                live.wait_steady(DEADLINES.served)
+                assert live.wait_healthy() == []
+
+                # The clone begins in a later WAL segment than the slot.
+                psql(kubectl, new, "SELECT pg_switch_wal()", "CHECKPOINT")
+                kubectl("delete", "pvc", f"data-{old.name}", "--wait=false")
+                kubectl("delete", "pod", old.name)
+                assert live.wait_healthy() == []
+                assert switch_over(target, kubectl, old.name).name == old.name
+                live.wait_steady(DEADLINES.served)
+                assert live.wait_healthy() == []
+            consumer.catch_up(writer, ARRIVES_S)
+            assert writer.committed
+            assert 1000000 in consumer.seen
+            measured("rows", len(writer.committed))
+        finally:
+            clean_up(target, kubectl)
+        alter_system(target, kubectl, "RESET wal_level", "0")
         restart_all(target, kubectl, live)
     assert levels(target, kubectl) == {"replica"}
 

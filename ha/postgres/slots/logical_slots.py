@@ -124,10 +124,7 @@ class LogicalSlots:
     def problems(self) -> tuple[str, ...]:
         """Warnings for the operator about this instance's replication slots."""
         lacking = self._copies.lacking if self._sampler.status.role == "standby" else ()
-        copies = (
-            f"{self._settings.me} has no copy yet of the replication slot {name}"
-            for name in lacking
-        )
+        copies = (f"{self._settings.me} has no copy yet of the replication slot {name}" for name in lacking)
         return (*copies, *self._abandoned)
 
     @property
