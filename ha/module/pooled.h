@@ -30,5 +30,10 @@ void drop_statements(void);
 void start_random(void);
 void drop_seed(void);
 
+/* pooled_dblink.c */
+void start_dblink(void);
+bool may_have_dblink_connections(void);
+bool close_dblink_connections(void);
+
 /* pooled_advisory_locks.c */
 bool holds_session_advisory_lock(void);

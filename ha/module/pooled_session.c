@@ -7,7 +7,8 @@
  * - Settings go with the client (pooled_settings.c).
  * - What causes an error when it is missed is dropped, and the error gets an explanation: prepared statements, cursors,
  *   currval() and the seed of random().
- * - What a client would not miss is refused: LISTEN, and a commit that leaves a temporary object or an advisory lock.
+ * - What a client would not miss is refused: LISTEN, and a commit that leaves a temporary object, an advisory lock or a
+ *   connection of dblink.
  */
 #include "pooled.h"
 
@@ -83,6 +84,8 @@ before_commit(XactEvent event, void *)
 	commit_settings();
 	if (holds_session_advisory_lock())
 		refuse_advisory_lock();
+	if (close_dblink_connections())
+		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("dblink_connect()" ONE_TRANSACTION USE_5432));
 	if (may_have_temporary_objects)
 	{
 		/* PostgreSQL would run ON COMMIT DROP only after this callback. */
@@ -95,15 +98,16 @@ before_commit(XactEvent event, void *)
 	}
 }
 
-/* A held cursor may remain, or the temporary objects of a procedure that failed after a commit. */
+/* Drop held cursors, and what a transaction or a procedure has left because it did not reach its last commit. */
 static void
-drop_cursors_and_temporary_objects(void)
+drop_leftovers(void)
 {
 	MemoryContext context = CurrentMemoryContext;
 
 	StartTransactionCommand();
 	PushActiveSnapshot(GetTransactionSnapshot());
 	PortalHashTableDeleteAll();
+	close_dblink_connections();
 	if (may_have_temporary_objects)
 		ResetTempTableNamespace();
 	PopActiveSnapshot();
@@ -115,19 +119,20 @@ static void
 release_connection(void)
 {
 	bool had_lock = holds_session_advisory_lock();
+	sigjmp_buf *error_handler = PG_exception_stack;
 
-	/* If any of this fails, no other client may get the connection. */
+	/* If any of this fails, no other client may get the connection. Without a handler, every error is fatal. */
 	HOLD_INTERRUPTS();
-	ExitOnAnyError = true;
+	PG_exception_stack = nullptr;
 	if (had_lock)
 		LockReleaseSession(USER_LOCKMETHOD);
-	if ((may_have_temporary_objects && has_sent_error) || !ThereAreNoReadyPortals())
-		drop_cursors_and_temporary_objects();
+	if ((may_have_temporary_objects && has_sent_error) || may_have_dblink_connections() || !ThereAreNoReadyPortals())
+		drop_leftovers();
 	ResetSequenceCaches();
 	drop_statements();
 	drop_seed();
 	report_settings();
-	ExitOnAnyError = false;
+	PG_exception_stack = error_handler;
 	RESUME_INTERRUPTS();
 
 	/* The client has rolled back, and takes the lock for its own. After this error, ReadyForQuery is sent again. */
@@ -199,6 +204,7 @@ start_pooled_session(const char *login_options)
 	start_settings(login_options);
 	start_statements();
 	start_random();
+	start_dblink();
 	RegisterXactCallback(before_commit, nullptr);
 	next_log_hook = emit_log_hook;
 	emit_log_hook = explain_error;

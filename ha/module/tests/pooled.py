@@ -59,7 +59,7 @@ def create_shop(server):
     server.query("CREATE ROLE shop LOGIN REPLICATION PASSWORD 'secret' IN ROLE report")
     server.query("CREATE DATABASE repmgr")
     server.query("CREATE DATABASE shop OWNER shop")
-    server.query(f"SET ROLE shop; {SCHEMA}", "shop")
+    server.query(f"CREATE EXTENSION dblink; SET ROLE shop; {SCHEMA}", "shop")
     with closing(server.connect("repmgr")) as home:
         rows(home, "CREATE SCHEMA kube_flask")
         keep(home)

@@ -97,6 +97,21 @@ def test_a_failed_transaction_leaves_nothing_and_gets_no_second_error(ports, scr
     assert value(ports.pooled(), LEFT) == 0
 
 
+@pytest.mark.parametrize("name", ["", "'mine'"], ids=["unnamed", "named"])
+def test_a_connection_of_dblink_lasts_for_one_transaction(ports, name):
+    login = f"'host=127.0.0.1 port={ports.server.port} user=shop password=secret'"
+    first = f"{name}, " if name else ""
+    connect, use = f"SELECT dblink_connect({first}{login})", f"SELECT dblink_exec({first}'RESET ALL')"
+    mine, other = ports.pooled(), ports.pooled()
+    run_all(mine, f"BEGIN | {connect} | {use} | SELECT dblink_disconnect({name}) | COMMIT")
+    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+        rows(mine, connect)
+    assert error_of(other, use)
+    run_all(mine, f"BEGIN | {connect} | ROLLBACK")
+    assert error_of(other, use)
+    assert value(mine, "SELECT pg_backend_pid()") == value(other, "SELECT pg_backend_pid()")
+
+
 def test_a_direct_session_is_left_alone(ports):
     mine = ports.direct()
     run_all(

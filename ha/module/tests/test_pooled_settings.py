@@ -42,6 +42,7 @@ OPTIONS = {
         ("SET search_path = 'a;b'", "SHOW search_path"),
         ("SET statement_timeout = '90s'", "SHOW statement_timeout"),
         ("SET ROLE report", "SELECT current_user"),
+        ("SET exit_on_error = on", "SHOW exit_on_error"),
         ("SET app.tenant = 'Żółw ''%41;=\\'", "SELECT nullif(current_setting('app.tenant', true), '')"),
         (f"SET app.tenant = '{'x' * 1800}'", "SELECT nullif(current_setting('app.tenant', true), '')"),
         ("SET TIME ZONE INTERVAL '-03:30' HOUR TO MINUTE", "SELECT '2027-01-01 UTC'::timestamptz::text"),
