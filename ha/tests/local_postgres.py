@@ -137,7 +137,7 @@ def terminated_commit(postgres: Postgres, session: psycopg2.extensions.connectio
 
     Check that the commit stays hidden until its acknowledgement, and that the session then exits.
     """
-    pid, table = session.info.backend_pid, "SELECT WHERE to_regclass('held') IS NOT NULL"
+    pid, table = session.info.backend_pid, "SELECT 1 WHERE to_regclass('held') IS NOT NULL"
     with (
         suppress(psycopg2.OperationalError),
         unacknowledged_commit(postgres, session, "CREATE TABLE held ()"),

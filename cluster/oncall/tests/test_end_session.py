@@ -122,7 +122,7 @@ def test_without_the_library_a_session_that_may_be_committing_stays(server, conn
     with unacknowledged_commit(server, connection, "INSERT INTO orders VALUES (2)"):
         with pytest.raises(StepFailed, match="was not terminated: it runs a statement"):
             end_session.terminate(instance, session)
-        assert server.query("SELECT FROM orders WHERE id = 2") == []
+        assert server.query("SELECT 1 FROM orders WHERE id = 2") == []
     assert is_open(connection)
 
 

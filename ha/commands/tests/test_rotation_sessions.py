@@ -25,4 +25,4 @@ def test_a_session_whose_commit_waits_is_reported_until_it_has_exited(servers):
                 "1 terminated sessions have not exited"
             )
         assert rotation.end_sessions(settings, ["shop"]) == ""
-        assert rows(other, "SELECT FROM pg_stat_activity WHERE usename = 'shop'") == []
+        assert rows(other, "SELECT 1 FROM pg_stat_activity WHERE usename = 'shop'") == []
