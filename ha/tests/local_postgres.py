@@ -48,7 +48,7 @@ def rows(session: psycopg2.extensions.connection, statement: str, values: Any = 
     """Run SQL, and return the rows."""
     with session.cursor() as cursor:
         cursor.execute(statement, values)
-        return cursor.fetchall() if cursor.description else []
+        return cursor.fetchall() if cursor.description is not None else []
 
 
 def free_port() -> int:
