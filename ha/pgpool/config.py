@@ -15,7 +15,7 @@ from ha.net.certificate_reload import ensure
 from ha.pgpool.pcp import PCP_USER, md5
 from ha.postgres.sessions.platform_sessions import HOME
 
-__all__ = ["check", "has_password", "own_passwords", "reads_spread", "render", "write"]
+__all__ = ["check", "has_password", "own_passwords", "reading_instances", "render", "write"]
 
 WRITE_FUNCTIONS = (
     "nextval",
@@ -38,15 +38,15 @@ PASSWORD_BYTES = 1000
 """The longest password that fits pgpool's buffers after escaping (MAX_PASSWORD_SIZE in pool.h)."""
 
 
-def reads_spread(sync_standbys: int, readers: int = 0) -> bool:
-    """Return whether standbys may serve reads.
+def reading_instances(settings: Settings) -> list[str]:
+    """Return the instances that may serve reads while they are standbys.
 
     A row that a client has read must survive a failover, so it must be on as many instances as an acknowledged write:
-    k+1, with k synchronous standbys. A row that a standby shows is only known to be there and on the primary. That is
-    enough for k = 1, but not for k = 2 (five instances), and a standby cannot hide what it has replayed. Configuring
-    read replicas gives up this guarantee (docs/how-to/scaling.md).
+    k+1, with k synchronous standbys. A row that a voting standby shows is only known to be there and on the primary.
+    That is enough for k = 1, but not for k = 2 (five instances), and a standby cannot hide what it has replayed. A read
+    replica receives only acknowledged WAL.
     """
-    return sync_standbys <= 1 or readers > 0
+    return [one.name for one in settings.instances if one.is_reader or settings.sync_standbys <= 1]
 
 
 def check(key: str, password: str) -> None:
@@ -108,7 +108,7 @@ def render(
             monitor=twin_logins.user(secrets, "monitor"),
             pool=settings.pgpool,
             write_functions=WRITE_FUNCTIONS,
-            reads_spread=reads_spread(settings.sync_standbys, settings.readers),
+            reading=reading_instances(settings),
         ),
         "pool_hba.conf": fill(
             "pool_hba.conf", users=[_quote(user) for user in passwords], mode=settings.tls.mode

@@ -18,7 +18,7 @@ The log and the metric kube_flask_pool_actions_total refer to the rules by numbe
     because that keeps the sessions that already use the new address.
 11. A session hangs on a backend that is gone: kill that child process.
 12. The number of voting instances has changed: restart pgpool with the new list. The switchover terminates its sessions
-    anyway. Before three become five, detach the standbys (`reads_spread` in config.py gives the reason).
+    anyway. Before three become five, detach the standbys (`reading_instances` in config.py gives the reason).
 13. The primary has no successor yet, and it is down or the standbys have lost it: detach it.
 14. A standby's logins are slow, unlike the primary's: send it no new sessions. If they hang, detach it, because a
     read/write-split session logs in to every attached backend.

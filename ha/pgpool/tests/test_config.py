@@ -43,6 +43,13 @@ def test_standbys_serve_reads_only_if_a_failover_cannot_lose_what_they_show(
     assert conf(replace(SETTINGS, sync_standbys=sync_standbys))["load_balance_mode"] == mode
 
 
+@pytest.mark.parametrize(("members", "weights"), [(3, "11111"), (5, "0000011")])
+def test_with_five_voting_instances_only_read_replicas_serve_reads(members: int, weights: str) -> None:
+    found = conf(SETTINGS.resized(members, 2))
+    assert "".join(value for key, value in found.items() if key.startswith("backend_weight")) == weights
+    assert found["load_balance_mode"] == "on"
+
+
 def test_every_instance_is_a_backend_with_its_repmgr_node_name() -> None:
     found = conf()
     for index, member in enumerate(SETTINGS.members):
