@@ -3,14 +3,18 @@
 import re
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+import psycopg2.extensions
 import pytest
 import requests
 
+from chaos.clients.postgres import Endpoint
 from chaos.deadlines import DEADLINES
 from chaos.events import Operation
 from chaos.experiment import SHARE_TESTED, load
@@ -25,10 +29,21 @@ from cluster import manifests
 from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.platform import pgpool_endpoints, pod_uids, psql, query, switch_over, wait_new_primary
+from e2e.support.node_ports import REPLICAS_READ_PORT, expose_read_service
+from e2e.support.platform import (
+    log_in,
+    pgpool_endpoints,
+    pod_uids,
+    psql,
+    query,
+    switch_over,
+    wait_new_primary,
+)
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 from ha.base.settings import SECRETS
+from ha.tests.local_postgres import rows
+from ha.tests.waiting import until
 
 pytestmark = [pytest.mark.scaling, pytest.mark.only_on("kind")]
 
@@ -247,6 +262,13 @@ def test_volumes_of_an_earlier_cluster_are_cloned(
             platform.check(3)
 
 
+def serving(kubectl: Kubectl) -> set[str]:
+    """Return the instances that answer 40 new sessions at `pgpool-ro`."""
+    query = "psql -h pgpool-ro -U monitor postgres -Atc 'SHOW cluster_name'"
+    script = f"export PGPASSWORD=$(cat {SECRETS}/monitor-password); for i in $(seq 40); do {query}; done"
+    return set(kubectl("exec", "postgres-0", "--", "sh", "-c", script).split())
+
+
 def switch_over_beside_a_lagging_reader(target: KindTarget, kubectl: Kubectl, primary: str) -> None:
     """Check that the shutdown disconnects a read replica that is far behind."""
     reader = "postgres-reader-0"
@@ -270,15 +292,10 @@ def test_read_replicas_serve_reads_but_neither_vote_nor_acknowledge(
 ) -> None:
     kubectl, readers = platform.kubectl, {"postgres-reader-0", "postgres-reader-1"}
 
-    def serving() -> set[str]:
-        query = "psql -h pgpool-ro -U monitor postgres -Atc 'SHOW cluster_name'"
-        script = f"export PGPASSWORD=$(cat {SECRETS}/monitor-password); for i in $(seq 40); do {query}; done"
-        return set(kubectl("exec", "postgres-0", "--", "sh", "-c", script).split())
-
     platform.apply(manifests_with(settings, READERS))
     platform.wait(lambda status: status["healthy"] and len(status["nodes"]) == 5)
     primary = platform.primary()
-    assert serving() == readers | set(target.facts().members) - {primary}
+    assert serving(kubectl) == readers | set(target.facts().members) - {primary}
     states = "SELECT sync_state FROM pg_stat_replication WHERE application_name LIKE '%reader%'"
     assert psql(kubectl, primary, states, ROWS, database="repmgr") == ["async", "async", "3"]
     switch_over_beside_a_lagging_reader(target, kubectl, primary)
@@ -290,6 +307,92 @@ def test_read_replicas_serve_reads_but_neither_vote_nor_acknowledge(
         wait_new_primary(target, Server(primary))
         live.heal(cut)
         live.wait_steady(DEADLINES.served)
-    assert serving() >= readers
+    assert serving(kubectl) >= readers
     platform.apply(manifests_with(settings, NO_READERS))
     platform.check(3)
+
+
+@pytest.mark.full
+def test_a_read_replica_shows_no_row_that_a_failover_removes(
+    target: KindTarget, settings: Settings, platform: Platform
+) -> None:
+    kubectl, reader, [writing] = platform.kubectl, "postgres-reader-0", target.access.clients.pgpool
+    write, reading = partial(query, target, writing, "replicas"), Endpoint(writing.host, REPLICAS_READ_PORT)
+
+    def on_the_replica() -> psycopg2.extensions.connection | None:
+        session = log_in(target, reading, "pg_dump")  # pgpool sends this name to a read replica.
+        return session if rows(session, "SHOW cluster_name") == [(reader,)] else session.close()
+
+    def read() -> set[int]:
+        return {n for (n,) in rows(session, "SELECT n FROM replica_reads")}
+
+    platform.apply(manifests_with(settings, "postgres.readers=1"))
+    platform.wait(lambda status: status["healthy"] and len(status["nodes"]) == 4)
+    with ExitStack() as cleanup:
+        expose_read_service(kubectl, "replicas-pgpool-ro", REPLICAS_READ_PORT)
+        cleanup.callback(kubectl, "delete", "service", "replicas-pgpool-ro")
+        write("CREATE TABLE replica_reads AS SELECT 1 AS n")
+        cleanup.callback(
+            eventually, partial(write, "DROP TABLE replica_reads"), [].__eq__, within=DEADLINES.served
+        )
+        session = cleanup.enter_context(closing(eventually(on_the_replica, bool, within=DEADLINES.served)))
+        seen = eventually(read, {1}.__eq__, within=DEADLINES.served)
+
+        old = platform.primary()
+        kill = KINDS["pod-lost"].build(target.access.control, old)
+        senders = psql(kubectl, old, "SELECT pid FROM pg_stat_replication WHERE sync_state = 'quorum'")
+        writer = cleanup.enter_context(closing(log_in(target, writing, "replicas")))
+        admin = cleanup.enter_context(closing(log_in(target, writing, "replicas")))
+        with ThreadPoolExecutor(1) as thread:
+            # The voting standbys get no more WAL, while the read replica's connection keeps working.
+            kubectl("exec", old, "--container=postgres", "--", "sh", "-c", f"kill -STOP {' '.join(senders)}")
+            try:
+                commit = thread.submit(rows, writer, "INSERT INTO replica_reads VALUES (2)")
+                until(partial(rows, admin, "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'"))
+                for _ in range(20):
+                    seen |= read()
+                    time.sleep(0.05)
+            finally:
+                kill.inject()
+        assert commit.exception(), "the commit was acknowledged"
+
+        wait_new_primary(target, Server(old))
+        eventually(partial(write, "INSERT INTO replica_reads VALUES (3)"), [].__eq__, within=DEADLINES.served)
+        assert {n for (n,) in write("SELECT n FROM replica_reads")} == {1, 3}
+        assert seen == {1}
+        session = cleanup.enter_context(closing(eventually(on_the_replica, bool, within=DEADLINES.served)))
+        eventually(read, {1, 3}.__eq__, within=DEADLINES.served)
+    assert not re.search("decision follow .*: REWIND", kubectl("logs", reader, "--container=postgres"))
+    platform.wait(lambda status: status["healthy"])
+    platform.apply(manifests_with(settings, NO_READERS))
+    platform.check(3)
+
+
+@pytest.mark.full
+def test_voting_standbys_of_five_serve_no_reads(
+    target: KindTarget, settings: Settings, platform: Platform
+) -> None:
+    kubectl, reader, [pool] = platform.kubectl, "postgres-reader-0", target.access.clients.pgpool
+
+    def reached() -> set[object]:
+        split = (query(target, pool, "todo-ro", "SELECT current_setting('cluster_name')") for _ in range(20))
+        return serving(kubectl) | {name for [(name,)] in split}
+
+    with platform.placed():
+        platform.apply(manifests_with(settings, FIVE, "postgres.readers=1"))
+        platform.primary(lambda primary: primary["started_with"] == 5)
+        platform.wait(lambda status: status["healthy"] and len(status["nodes"]) == 6)
+        kubectl("rollout", "status", "deployment/pgpool")
+        eventually(reached, {reader}.__eq__, within=DEADLINES.served)
+        # A replica that lags gets no new sessions either.
+        primary = platform.primary()
+        [receiver] = psql(kubectl, reader, "SELECT pid FROM pg_stat_wal_receiver")
+        kubectl("exec", reader, "--", "sh", "-c", f"kill -STOP {receiver}")
+        try:
+            seen = eventually(reached, lambda seen: seen != {reader}, within=DEADLINES.served)
+            assert seen <= {reader, primary}
+            eventually(reached, {primary}.__eq__, within=DEADLINES.served)
+        finally:
+            kubectl("exec", reader, "--", "sh", "-c", f"kill -CONT {receiver} || true")
+        platform.apply(manifests_with(settings, NO_READERS))
+        platform.check(3)

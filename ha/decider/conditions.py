@@ -236,6 +236,8 @@ def why_not_fetch_wal(now: Snapshot) -> str | None:
     """Return why this instance must not fetch WAL from another standby now, or None."""
     if not now.me.in_recovery:
         return "PostgreSQL does not run as a standby"
+    if now.settings.self_member.is_reader:
+        return "a read replica takes only acknowledged WAL, from the primary"
     if now.me.why_unfit:
         return f"this instance cannot become primary either: {now.me.why_unfit}"
     if primary := primary_of(now.known):

@@ -38,7 +38,7 @@ from ha.decider.snapshot import Snapshot
 from ha.decider.state import State
 from ha.failover import start_decision
 from ha.failover.election_timing import next_step
-from ha.failover.non_voting import why_foreign
+from ha.failover.non_voting import may_have_unacknowledged_rows, why_foreign
 from ha.failover.unlock import decide_unlock, with_names
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.monitoring.status import epochs_seen, is_confirmed, primary_of
@@ -298,7 +298,8 @@ def admit_readers(now: Snapshot) -> Action | None:
     beyond the replay position. An idle primary writes a probe record twice a second.
     """
     is_receiving = now.me.streaming and now.me.received >= now.me.lsn
-    return Step.ADMIT_CLIENTS if is_receiving and now.may_admit else None
+    is_safe = is_receiving and not may_have_unacknowledged_rows(now.me)
+    return Step.ADMIT_CLIENTS if is_safe and now.may_admit else None
 
 
 def reclone_for_missing_wal(now: Snapshot) -> Action | None:

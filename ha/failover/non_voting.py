@@ -12,14 +12,15 @@ from contextlib import closing
 from ha.base.settings import Member, Settings
 from ha.postgres import repmgr
 from ha.postgres.conninfo import slot_name
-from ha.postgres.monitoring.status import NodeStatus, is_confirmed
+from ha.postgres.monitoring.status import CLOSED, NodeStatus, is_confirmed
 from ha.postgres.replication import drop_slots, ensure_slot
 from ha.postgres.server import Server
+from ha.postgres.wal.wal_names import SEGMENT_BYTES
 from ha.quorum.follow_or_elect import why_not_follow
 from ha.quorum.record import Epoch, Record
 from ha.quorum.timeline import RejoinMethod
 
-__all__ = ["NonVotingInstances", "lineage_when_following", "why_foreign"]
+__all__ = ["NonVotingInstances", "lineage_when_following", "may_have_unacknowledged_rows", "why_foreign"]
 
 
 def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | None:
@@ -58,6 +59,20 @@ def lineage_when_following(member: Member, mine: Record, theirs: Record, way: Re
     """
     is_linked = way is RejoinMethod.LINK or (way is RejoinMethod.STREAM and not mine.lineage)
     return "" if member.is_reader and is_linked else theirs.lineage
+
+
+def may_have_unacknowledged_rows(me: NodeStatus) -> bool:
+    """Return whether this is a read replica that may have replayed WAL which the synchronous standbys lack.
+
+    A clone or rewind copies such WAL. The primary streams only acknowledged WAL to a read replica
+    (ha/module/read_replicas.c), so the copy is safe once the stream has reached the replay position.
+    """
+    if not Member(me.name).is_reader:
+        return False
+    # A walreceiver reports the beginning of its segment before anything has arrived, and that is where a clone ends.
+    has_received = me.received % SEGMENT_BYTES != 0
+    # The replay position of a standby that refuses sessions is unknown.
+    return not has_received or me.received < me.lsn or CLOSED in me.note
 
 
 class NonVotingInstances:

@@ -33,7 +33,7 @@ static const PQcommMethods *next_methods;
 static PQcommMethods methods;
 
 /* The sender of SIGTERM does not reveal a shutdown, because the postmaster also sends it to stop one background worker. */
-static bool
+bool
 is_shutting_down(void)
 {
 	char content[4 * MAXPGPATH] = {};

@@ -18,4 +18,5 @@ _PG_init(void)
 	init_pooled_session();
 	init_failover_slots();
 	init_slot_copies();
+	init_read_replicas();
 }

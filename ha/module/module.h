@@ -12,3 +12,6 @@ void init_subscriptions(void);
 void init_pooled_session(void);
 void init_failover_slots(void);
 void init_slot_copies(void);
+void init_read_replicas(void);
+
+bool is_shutting_down(void);

@@ -12,7 +12,7 @@ import pytest
 from ha.base.settings import Member
 from ha.base.timeouts import NO_WAL_S, RANK_S, STUCK_S, DetectionTimes
 from ha.decider import observe
-from ha.decider.conditions import may_restart_for_logins
+from ha.decider.conditions import may_restart_for_logins, wal_source
 from ha.failover import server_control
 from ha.postgres.limits.disk_space import MB, DiskSpace
 from ha.postgres.monitoring.login_check import Logins
@@ -415,6 +415,19 @@ def test_commits_never_depend_on_a_read_replica_that_ignores_connections(
         followed=replace(LEADER, confirming=confirming, replicas=replicas, started_with=members),
     )
     assert may_restart_for_logins(now)
+
+
+@pytest.mark.parametrize(("name", "source"), [("postgres-1", "postgres-0"), ("postgres-reader-0", None)])
+def test_a_read_replica_fetches_no_wal_from_a_standby(name: str, source: str | None) -> None:
+    unfit = {"postgres-0": replace(AHEAD, damage="a directory is missing")}
+    now: Any = SimpleNamespace(
+        me=replace(ME, name=name, vote_record=BOUND),
+        voters=unfit,
+        known=unfit,
+        settings=SimpleNamespace(self_member=Member(name)),
+        other_election_s=0,
+    )
+    assert wal_source(now) == source
 
 
 def test_a_replay_that_waits_for_the_disk_is_not_restarted(

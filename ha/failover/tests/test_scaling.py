@@ -7,9 +7,10 @@ from dataclasses import replace
 import pytest
 
 from ha.base.settings import Settings
-from ha.failover.non_voting import why_foreign
+from ha.failover.non_voting import may_have_unacknowledged_rows, why_foreign
 from ha.failover.scaling import LAG_BYTES, is_needed, is_restart_due, plan
-from ha.postgres.monitoring.status import NodeStatus, Replica
+from ha.postgres.monitoring.status import CLOSED, NodeStatus, Replica
+from ha.postgres.wal.wal_names import SEGMENT_BYTES
 from ha.quorum.record import Epoch, Record, Term
 from ha.tests.stand_ins import World
 
@@ -151,3 +152,20 @@ def test_an_instance_that_has_never_been_voting_is_ignored(world: World) -> None
     world.others.say = cluster("P3 S3 S3") | {"postgres-4": cluster("- - - - P5")["postgres-4"]}
     world.others.extend(5, world.others.say.pop("postgres-1").vote_record, 100)
     assert list(world.others.voter_statuses()) == ["postgres-0", "postgres-2"]
+
+
+@pytest.mark.parametrize(
+    ("received", "replayed", "note", "expected"),
+    [
+        pytest.param(100, 100, "", False, id="the stream has reached the replay"),
+        pytest.param(50, 100, "", True, id="it has replayed copied WAL"),
+        pytest.param(SEGMENT_BYTES, SEGMENT_BYTES, "", True, id="a clone that has received nothing"),
+        pytest.param(100, 100, CLOSED, True, id="the replay position is unknown"),
+    ],
+)
+def test_when_a_read_replica_may_have_unacknowledged_rows(
+    received: int, replayed: int, note: str, expected: bool
+) -> None:
+    status = NodeStatus("postgres-reader-0", "standby", lsn=replayed, received=received, note=note)
+    assert may_have_unacknowledged_rows(status) is expected
+    assert not may_have_unacknowledged_rows(replace(status, name="postgres-1"))
