@@ -25,6 +25,8 @@ LOGIN_FAILED = "login failed: "
 """Prefix of the error that such a workload records when it could not log in."""
 BULK = "bulk@"
 """Prefix of the workload name under which a bulk load's statements are recorded."""
+RETRY, CHECK = "@retry", "@check"
+"""Suffixes of a workload's name for what follows a write with an unknown outcome: its retries, and a read of it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +78,8 @@ class Attempt:
     error: str = ""
     server: str = ""
     found: bool = False
+    stored: str = ""
+    """For an acknowledged retry: the value that it was told is stored, which may be that of an earlier attempt."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +115,15 @@ class _Timed:
 
 @dataclass(frozen=True, slots=True)
 class Operation(_Timed):
-    """An attempted write of `value`, which is unique within the history."""
+    """An attempted write of `value`.
+
+    The value is unique within the history, except that a retry which found an earlier attempt's row has that value.
+    """
+
+    @property
+    def is_retry(self) -> bool:
+        """Whether this repeats an earlier write, so that it succeeds without writing if the row is already visible."""
+        return self.workload.endswith(RETRY)
 
 
 @dataclass(frozen=True, slots=True)

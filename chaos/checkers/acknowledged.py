@@ -11,7 +11,7 @@ from chaos.events import Operation, Read
 
 
 def lost(history: HistoryIndex) -> list[Finding]:
-    """Find acknowledged writes that are missing on any instance."""
+    """Find writes that are missing on any instance although they, or a retry, were reported as stored."""
     missing = _missing(history, history.acknowledged)
 
     def describe(op: Operation) -> str:

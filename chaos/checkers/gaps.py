@@ -103,8 +103,8 @@ class Waited:
 def by_workload(attempts: Iterable[Operation | Read]) -> dict[str, list[Operation | Read]]:
     """Group the attempts by workload, leaving out the workloads for which downtime has no meaning.
 
-    Those have an `@` in their name: `...@instance` succeeds only while that instance is primary, and `load@...` has no
-    schedule.
+    Those have an `@` in their name: `...@instance` succeeds only while that instance is primary, and `load@...`,
+    `...@retry` and `...@check` have no schedule.
     """
     found: dict[str, list[Operation | Read]] = defaultdict(list)
     for attempt in attempts:

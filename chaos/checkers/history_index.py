@@ -62,14 +62,19 @@ class HistoryIndex:
     def __init__(self, events: Iterable[Event]) -> None:
         self.operations: list[Operation] = []
         self.by_value: dict[str, Operation] = {}
+        """Each value's write: its first attempt, unless only a retry was acknowledged."""
         self.twice: list[str] = []
-        """Values that more than one operation tried to write."""
+        """Values that more than one operation tried to write, not counting retries."""
         self.rows: dict[tuple[str, str], Rows] = {}
         """The rows by instance and table."""
         others: dict[type[Event], list[Any]] = defaultdict(list)
+        retries = []
         for event in events:
             if isinstance(event, Operation):
                 self.operations.append(event)
+                if event.is_retry:
+                    retries.append(event)
+                    continue
                 if event.value in self.by_value:
                     self.twice.append(event.value)
                 self.by_value.setdefault(event.value, event)
@@ -82,6 +87,9 @@ class HistoryIndex:
                 or REMOVAL in event.text
             ):
                 others[type(event)].append(event)
+        for retry in retries:
+            if self.by_value.setdefault(retry.value, retry).outcome != "ok" and retry.outcome == "ok":
+                self.by_value[retry.value] = retry
 
         def in_time(kind: type[Event]) -> list[Any]:
             return sorted(others[kind], key=lambda event: event.at)

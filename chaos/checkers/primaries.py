@@ -136,8 +136,10 @@ class Primaries:
         injects = [mark.at for mark in marks]
         if not marks or all(mark.name == LOSSY for mark in marks if mark.at == max(injects)):
             return since
-        # With synchronous replication, an acknowledged write shows contact with a standby after it was sent.
-        confirmed = [op.sent for op in self._acknowledged[member] if self._history.run.sync_standbys]
+        # With synchronous replication, an acknowledged write shows contact with a standby after it was sent. A retry
+        # may have written nothing, and a commit that came with a warning did not wait.
+        acknowledged = self._acknowledged[member] if self._history.run.sync_standbys else ()
+        confirmed = [op.sent for op in acknowledged if not op.is_retry and not op.error]
         return max(injects + [moment for moment in confirmed if moment <= since])
 
     def newest(self) -> Primary | None:

@@ -31,7 +31,8 @@ def restored(operations: Iterable[Operation], call: Call, values: Collection[str
     for op in operations:
         if op.outcome == "ok" and op.completed < call.begun and op.value not in there:
             lacking.append(f"{op.value}, acknowledged {call.begun - op.completed:.3f} s before")
-        elif op.sent > call.returned and op.value in there:
+        # The row of a retry may be that of its first attempt, which is checked by itself.
+        elif op.sent > call.returned and op.value in there and not op.is_retry:
             late.append(f"{op.value}, begun {op.sent - call.returned:.3f} s after")
     return [
         *finding(RESTORED, "the restored cluster lacks acknowledged writes", lacking),

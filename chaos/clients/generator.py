@@ -48,6 +48,10 @@ class Task:
     start: Callable[[], Coroutine[Any, Any, Attempt]]
     fresh: bool = False
     """For reads: whether the endpoint guarantees that the session sees its own acknowledged writes."""
+    suffix: str = ""
+    """For a follow-up: what the history appends to the workload's name."""
+    delay_s: float = 0.0
+    """For a follow-up: the pause before it starts."""
 
 
 class Workload:
@@ -69,6 +73,10 @@ class Workload:
 
     def done(self, task: Task, attempt: Attempt) -> None:
         """Handle a finished attempt, so that its session can be reused and readers know what was acknowledged."""
+
+    def follow_up(self, task: Task, attempt: Attempt) -> Task | None:
+        """Return what the client does next because of a finished attempt or follow-up, such as a retry."""
+        return None
 
     async def prepare(self) -> None:
         """Do background work, such as opening connections. Called at the start and after every attempt.
@@ -239,21 +247,44 @@ class Generator:
     async def _attempt(self, workload: Workload, task: Task, intended: float) -> None:
         sent = time.monotonic()
         attempt = await task.start()
-        times = (intended, sent, time.monotonic())
+        self._record(workload, task, attempt, intended, sent)
         self._counts[workload.name] += attempt.outcome == "ok"
         if attempt.error == DEADLINE:
             self._timing_out_since.setdefault(workload.name, sent)
         else:
             self._timing_out_since.pop(workload.name, None)
-        ended = (*times, attempt.outcome, attempt.error, attempt.server, task.session)
-        self._history.append(
-            Operation(workload.name, task.value, *ended)
-            if task.what == "write"
-            else Read(workload.name, task.value, *ended, found=attempt.found, fresh=task.fresh)
-        )
         workload.done(task, attempt)
         if not self._stop.is_set():
             self._spawn(workload.prepare(), self._background)
+        await self._follow_up(workload, task, attempt)
+
+    async def _follow_up(self, workload: Workload, task: Task, attempt: Attempt) -> None:
+        """Run an attempt's follow-ups in turn, until there is none or the clients stop."""
+        while following := workload.follow_up(task, attempt):
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._stop.wait(), following.delay_s)
+            if self._stop.is_set():
+                return
+            task, sent = following, time.monotonic()
+            attempt = await task.start()
+            self._record(workload, task, attempt, sent, sent)
+
+    def _record(self, workload: Workload, task: Task, attempt: Attempt, intended: float, sent: float) -> None:
+        name = workload.name + task.suffix
+        ended = (
+            intended,
+            sent,
+            time.monotonic(),
+            attempt.outcome,
+            attempt.error,
+            attempt.server,
+            task.session,
+        )
+        self._history.append(
+            Operation(name, attempt.stored or task.value, *ended)
+            if task.what == "write"
+            else Read(name, task.value, *ended, found=attempt.found, fresh=task.fresh)
+        )
 
 
 def build_workloads(

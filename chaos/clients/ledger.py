@@ -7,7 +7,7 @@ from __future__ import annotations
 import math
 import time
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
@@ -16,6 +16,7 @@ from typing import Literal
 import psycopg2
 from psycopg2.extensions import TRANSACTION_STATUS_IDLE, connection
 
+from chaos.clients.cancel import execute_or_cancel
 from chaos.clients.generator import Task, Workload
 from chaos.clients.postgres import (
     Endpoint,
@@ -26,8 +27,8 @@ from chaos.clients.postgres import (
     execute,
     open_connection,
 )
-from chaos.events import Attempt, Present
-from chaos.observers.recorder import DEADLINE, INSERT, explain, outcome_of
+from chaos.events import CHECK, RETRY, Attempt, Present
+from chaos.observers.recorder import DEADLINE, explain, outcome_of
 from chaos.target import TargetError, wait_until
 
 MAX_UNKNOWN_WRITES = 64
@@ -35,14 +36,31 @@ MAX_UNKNOWN_WRITES = 64
 LEDGER = "chaos_ledger"
 Kind = Literal["ledger", "todos"]
 COLUMNS: dict[Kind, tuple[str, str]] = {"ledger": (LEDGER, "value"), "todos": ("todos", "title")}
-# There is no unique constraint: a duplicate write must be detected, not rejected. The index is for the readers, and the
-# "C" collation makes it usable for prefix searches. READY checks for the index first, because CREATE INDEX IF NOT
-# EXISTS waits for every insert in flight, and an insert that no standby acknowledges never finishes.
-READY = f"SELECT to_regclass('{LEDGER}_value') IS NOT NULL"
+# `value` is not unique: a duplicate write must be detected, not rejected. Its index is for the readers, and the "C"
+# collation makes it usable for prefix searches. Only clients that retry set `key`; a table that an earlier release left
+# behind lacks it. READY checks for the last index first, because CREATE INDEX IF NOT EXISTS waits for every insert in
+# flight, and an insert that no standby acknowledges never finishes.
+READY = f"SELECT to_regclass('{LEDGER}_key') IS NOT NULL"
 CREATE = f"""
 CREATE TABLE IF NOT EXISTS {LEDGER} (value text COLLATE "C" NOT NULL, at timestamptz NOT NULL DEFAULT now());
-CREATE INDEX IF NOT EXISTS {LEDGER}_value ON {LEDGER} (value)
+CREATE INDEX IF NOT EXISTS {LEDGER}_value ON {LEDGER} (value);
+ALTER TABLE {LEDGER} ADD COLUMN IF NOT EXISTS key text COLLATE "C";
+CREATE UNIQUE INDEX IF NOT EXISTS {LEDGER}_key ON {LEDGER} (key) WHERE key IS NOT NULL
 """
+_WITH_KEY = f"INSERT INTO {LEDGER} (value, key) VALUES (%s, %s)"
+FIRST_INSERT = f"{_WITH_KEY} RETURNING current_setting('cluster_name')"
+"""A first attempt has no ON CONFLICT. If a pooler runs it twice, it fails, and the checkers find an unexpected row."""
+RETRIED_INSERT = f"""{_WITH_KEY} ON CONFLICT DO NOTHING;
+SELECT current_setting('cluster_name'), (SELECT value FROM {LEDGER} WHERE key = %s)"""
+"""Each retry has the first attempt's key and a value of its own. Otherwise it could replace a lost row unnoticed."""
+RETRY_PAUSES_S = (0.1, 0.5, 1.0, 2.0, 4.0, 8.0)
+"""The backoff of the examples in docs/how-to/connect.md."""
+RATE_PER_RETRY = 5.0
+"""A workload retries one write at a time for each so many that it starts in a second.
+
+Every retry logs in. Retrying all writes of an outage would saturate a small machine, and so prolong that outage.
+"""
+Execute = Callable[..., Awaitable[None]]
 CHUNK = 10_000
 """Rows per fetch and per history line, so that a million rows are never in memory at once."""
 TIMEOUT_S = 1.0
@@ -139,11 +157,15 @@ class Ledger(Workload):
 
     - rate: attempts per second.
     - timeout_s: the limit from the start of an attempt, connecting included, to the response to COMMIT. At the limit
-      the socket is closed. No cancel request is sent, because a cancelled wait for a synchronous standby reports
-      success.
+      the client sends a cancel request, waits briefly for the result, and closes the socket.
     - sessions: the number of connections kept open. None means as many as can block within `POOL_S`, plus spares. A
       broken connection is replaced in the background. An attempt connects by itself only if no connection is idle.
+
+    After a write with an unknown outcome, the client reads the value, and then retries with ON CONFLICT DO NOTHING. A
+    write that certainly failed is not retried, because that would be the same as the next write of the schedule.
     """
+
+    _execute = staticmethod(execute_or_cancel)
 
     def __init__(
         self,
@@ -159,6 +181,8 @@ class Ledger(Workload):
         self._servers = Servers(endpoints, login)
         self._sessions = SessionPool(name, number, self._servers, timeout_s, rate)
         self._taken: dict[str, Session] = {}
+        self._retries: dict[str, int] = {}
+        """The number of retries so far, for each key that is being retried."""
         self.writes = WriteTracker()
 
     def task(self, run: str, number: int) -> Task:
@@ -177,10 +201,37 @@ class Ledger(Workload):
             conn = session.conn = session.conn or await self._servers.connect(deadline)
         except (psycopg2.Error, TimeoutError) as error:
             return Attempt("fail", explain(error))
-        attempt = await insert(conn, value, deadline)
+        attempt = await insert(conn, deadline, *self._statement(value), run=self._execute)
         if self._is_pooled:
             await roll_back(conn, deadline)
         return attempt
+
+    def _statement(self, value: str) -> tuple[str, ...]:
+        """Return the SQL that inserts a value, and its parameters."""
+        key = _key_of(value)
+        return (FIRST_INSERT, value, key) if value == key else (RETRIED_INSERT, value, key, key)
+
+    def follow_up(self, task: Task, attempt: Attempt) -> Task | None:
+        key = _key_of(task.value)
+        if not task.suffix:
+            if attempt.outcome != "unknown" or len(self._retries) >= self.rate / RATE_PER_RETRY:
+                return None
+            self._retries[key] = 0
+            return Task(key, "read", "", partial(find, self._servers, key, self.timeout_s), suffix=CHECK)
+        number = self._retries.pop(key)
+        if (task.suffix == RETRY and attempt.outcome == "ok") or number == len(RETRY_PAUSES_S):
+            return None
+        self._retries[key], value = number + 1, f"{key}{RETRY}-{number + 1}"
+        retry = partial(self._retry, value)
+        return Task(value, "write", "", retry, suffix=RETRY, delay_s=RETRY_PAUSES_S[number])
+
+    async def _retry(self, value: str) -> Attempt:
+        session = Session("")
+        try:
+            return await self._attempt(value, session)
+        finally:
+            if session.conn is not None:
+                session.conn.close()
 
     def done(self, task: Task, attempt: Attempt) -> None:
         self._sessions.release(self._taken.pop(task.value))
@@ -208,28 +259,44 @@ class Probe(Ledger):
         super().__init__(f"probe@{member}", rate, (endpoint,), login, timeout_s, sessions=None)
 
 
-async def insert(conn: connection, value: str, deadline: float) -> Attempt:
-    """Run BEGIN, INSERT and COMMIT, and return the outcome. Never raises for a server error, and does not roll back."""
-    commit_sent, server = False, ""
+def _key_of(value: str) -> str:
+    return value.partition(RETRY)[0]
+
+
+async def insert(
+    conn: connection, deadline: float, *statement: str, run: Execute = execute_or_cancel
+) -> Attempt:
+    """Run BEGIN, a statement and COMMIT, and return the outcome. Never raises for a server error, or rolls back.
+
+    The statement returns the server's name. A retry also returns the value that is stored under its key.
+    """
+    commit_sent = False
     try:
         conn.notices.clear()
         cur = conn.cursor()
         await execute(cur, deadline, "BEGIN")
-        await execute(cur, deadline, INSERT, value)
-        [(server,)] = cur.fetchall()
+        await run(cur, deadline, *statement)
+        [(server, *stored)] = cur.fetchall()
+        if time.monotonic() > deadline:
+            raise TimeoutError("no time is left to commit")
         commit_sent = True
-        await execute(cur, deadline, "COMMIT")
+        await run(cur, deadline, "COMMIT")
     except TimeoutError:
         # Close the connection after a timeout, so that a late response is never read.
         conn.close()
         return Attempt("unknown" if commit_sent else "fail", DEADLINE)
     except psycopg2.Error as error:
         return Attempt(outcome_of(error.pgcode, commit_sent=commit_sent), explain(error))
+    tag = cur.statusmessage
+    if time.monotonic() > deadline:
+        # A cancel request may still be on its way, and would hit this session's next statement.
+        conn.close()
     # COMMIT of an aborted transaction raises no error; it returns the command tag ROLLBACK.
-    if cur.statusmessage != "COMMIT":
-        return Attempt("fail", f"COMMIT answered {cur.statusmessage}")
-    # If the wait for the standbys is cancelled, COMMIT still succeeds, with a warning.
-    return Attempt("ok", " ".join(conn.notices[-1].split()) if conn.notices else "", server)
+    if tag != "COMMIT":
+        return Attempt("fail", f"COMMIT answered {tag}")
+    # A plain PostgreSQL adds a warning if the wait for a standby was cancelled. Drivers report success all the same.
+    warning = " ".join(conn.notices[-1].split()) if conn.notices else ""
+    return Attempt("ok", warning, server, stored=next(filter(None, stored), ""))
 
 
 async def roll_back(conn: connection, deadline: float) -> None:
@@ -267,24 +334,27 @@ class LedgerReads(Workload):
             return None
         value = wanted.value
         session = wanted.session if self.fresh else ""
-        return Task(value, "read", session, lambda: self._attempt(value), fresh=self.fresh)
+        read = partial(find, self._servers, value, self.timeout_s, on_primary=self.fresh)
+        return Task(value, "read", session, read, fresh=self.fresh)
 
-    async def _attempt(self, value: str) -> Attempt:
-        deadline, conn = time.monotonic() + self.timeout_s, None
-        try:
-            conn = await self._servers.connect(deadline)
-            cur = conn.cursor()
-            if self.fresh:
-                # Begin as the application does. A pgpool without a primary may route to a standby, which rejects this.
-                await execute(cur, deadline, "BEGIN READ WRITE")
-            await execute(cur, deadline, FIND_VALUE, value)
-            [(server, found)] = cur.fetchall()
-        except (psycopg2.Error, TimeoutError) as error:
-            return Attempt("fail", explain(error))
-        finally:
-            if conn is not None:
-                conn.close()
-        return Attempt("ok", server=server, found=found)
+
+async def find(servers: Servers, value: str, timeout_s: float, *, on_primary: bool = True) -> Attempt:
+    """Look for a value on a new connection. Never raises for a server error."""
+    deadline, conn = time.monotonic() + timeout_s, None
+    try:
+        conn = await servers.connect(deadline)
+        cur = conn.cursor()
+        if on_primary:
+            # Begin as the application does. A pgpool without a primary may route to a standby, which rejects this.
+            await execute(cur, deadline, "BEGIN READ WRITE")
+        await execute_or_cancel(cur, deadline, FIND_VALUE, value)
+        [(server, found)] = cur.fetchall()
+    except (psycopg2.Error, TimeoutError) as error:
+        return Attempt("fail", explain(error))
+    finally:
+        if conn is not None:
+            conn.close()
+    return Attempt("ok", server=server, found=found)
 
 
 # -- the rows on each instance after a run ---------------------------------------------------------

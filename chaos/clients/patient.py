@@ -15,7 +15,7 @@ from chaos.clients.generator import Task, Workload
 from chaos.clients.ledger import insert, roll_back
 from chaos.clients.postgres import Endpoint, Login, Servers, Session
 from chaos.events import LOGIN_FAILED, SESSION_ENDED, Attempt
-from chaos.observers.recorder import DEADLINE, explain
+from chaos.observers.recorder import DEADLINE, INSERT, explain
 
 SESSIONS = 4
 WRITE_TIMEOUT_S = 50.0
@@ -73,7 +73,7 @@ class PatientLedger(Workload):
             except (psycopg2.Error, TimeoutError) as error:
                 return Attempt("fail", LOGIN_FAILED + explain(error))
         deadline = began + self.timeout_s
-        attempt = await insert(session.conn, value, deadline)
+        attempt = await insert(session.conn, deadline, INSERT, value)
         # A pooler sends its error first and closes afterwards, which only the next statement notices.
         await roll_back(session.conn, deadline)
         if session.conn.closed and attempt.error != DEADLINE and time.monotonic() < deadline:

@@ -110,7 +110,7 @@ class Servers:
         """Open a connection. Raises psycopg2.Error, or TimeoutError at the deadline, after closing the socket."""
         conn: connection = psycopg2.connect(**parameters(self._order, self._login), async_=1)
         try:
-            await _wait_for_result(conn, deadline)
+            await wait_for_result(conn, deadline)
         except BaseException as error:
             if isinstance(error, TimeoutError | psycopg2.Error):
                 self._reorder(conn, last=True)
@@ -130,10 +130,11 @@ class Servers:
 async def execute(cur: cursor, deadline: float, statement: str, *values: object) -> None:
     """Run one statement; fetch its rows from `cur`. Raises psycopg2.Error, or TimeoutError at the deadline."""
     cur.execute(statement, values or None)
-    await _wait_for_result(cur.connection, deadline)
+    await wait_for_result(cur.connection, deadline)
 
 
-async def _wait_for_result(conn: connection, deadline: float) -> None:
+async def wait_for_result(conn: connection, deadline: float) -> None:
+    """Wait for the pending operation to finish. Raises psycopg2.Error, or TimeoutError at the deadline."""
     # libpq may switch sockets while it connects, so fileno() is called on every iteration.
     while (state := conn.poll()) != POLL_OK:
         await wait_for_fd(conn.fileno(), "read" if state == POLL_READ else "write", deadline)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import ctypes
 import json
 import math
 import os
@@ -25,6 +26,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 import psycopg2
+import psycopg2._psycopg
 from psycopg2.extensions import POLL_OK, POLL_READ, connection, cursor
 
 SECRETS = Path("/etc/kube-flask/secrets")
@@ -32,6 +34,8 @@ BOOT = Path("/proc/sys/kernel/random/boot_id")
 """Identifies one boot of one machine. Linux only."""
 TIMEOUT_S = 1.0
 """The default timeout for one write attempt or one sample."""
+CANCEL_S = 0.5
+"""How long a client waits for the result of a statement that it has cancelled at its timeout."""
 DEADLINE = "deadline"
 """The error text of an attempt that timed out."""
 # The role, timeline, LSN, number of streaming connections and epoch of a server.
@@ -57,6 +61,8 @@ SELECT 'primary', ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::
 STATE_FIELDS = ("role", "timeline", "lsn", "streaming", "epoch")
 """The Sample fields that the columns of STATE map to."""
 INSERT = "INSERT INTO chaos_ledger (value) VALUES (%s) RETURNING current_setting('cluster_name')"
+LIBPQ = ctypes.CDLL(psycopg2._psycopg.__file__)
+"""The libpq that psycopg2 has loaded. psycopg2's own `cancel()` blocks for as long as the server does not answer."""
 
 
 class Line:
@@ -98,6 +104,26 @@ def run(cur: cursor, deadline: float, statement: str, *values: object) -> None:
     """Run a statement. Raises psycopg2.Error and TimeoutError."""
     cur.execute(statement, values or None)
     settle(cur.connection, deadline)
+
+
+def new_cancel_request(conn: connection) -> ctypes.c_void_p:
+    """Return a PGcancelConn for a connection's statement, which needs libpq 17. Free it with PQcancelFinish."""
+    LIBPQ.PQcancelCreate.restype = ctypes.c_void_p
+    return ctypes.c_void_p(LIBPQ.PQcancelCreate(ctypes.c_void_p(conn.pgconn_ptr)))
+
+
+def _send_cancel(request: ctypes.c_void_p) -> None:
+    LIBPQ.PQcancelBlocking(request)
+    LIBPQ.PQcancelFinish(request)
+
+
+def commit(cur: cursor, deadline: float) -> None:
+    """Run COMMIT, and cancel it at the deadline as a driver does. Raises psycopg2.Error and TimeoutError."""
+    try:
+        run(cur, deadline, "COMMIT")
+    except TimeoutError:
+        threading.Thread(target=_send_cancel, args=(new_cancel_request(cur.connection),), daemon=True).start()
+        settle(cur.connection, deadline + CANCEL_S)
 
 
 def explain(error: BaseException) -> str:
@@ -143,7 +169,7 @@ def write(line: Line, value: str) -> dict[str, Any]:
         run(cur, deadline, INSERT, value)
         [(server,)] = cur.fetchall()
         commit_sent = True
-        run(cur, deadline, "COMMIT")
+        commit(cur, deadline)
     except (psycopg2.Error, TimeoutError) as error:
         line.close()
         state = error.pgcode if isinstance(error, psycopg2.Error) else None
@@ -151,7 +177,11 @@ def write(line: Line, value: str) -> dict[str, Any]:
     if cur.statusmessage != "COMMIT":
         line.close()
         return {"outcome": "fail", "error": f"COMMIT answered {cur.statusmessage}"}
-    return {"outcome": "ok", "server": server}
+    warning = " ".join(cur.connection.notices.pop().split()) if cur.connection.notices else ""
+    if time.monotonic() > deadline:
+        # A cancel request may still be on its way, and would hit the next write.
+        line.close()
+    return {"outcome": "ok", "server": server} | ({"error": warning} if warning else {})
 
 
 def watch(line: Line, member: str, schedule: list[float], stop: threading.Event) -> None:

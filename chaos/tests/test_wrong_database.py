@@ -22,7 +22,7 @@ EXPERIMENT = Experiment(
     workloads={"ledger-read": 20.0, "ledger": 2.0},
     bounds={"write_gap": 30, "read_gap": 30},
 )
-NEWEST = "SELECT * FROM chaos_ledger ORDER BY at DESC LIMIT 3"
+NEWEST = "SELECT value, at FROM chaos_ledger ORDER BY at DESC LIMIT 3"
 FORGET = "DELETE FROM chaos_ledger"
 # Each query sees the rows or not at random, regardless of how slowly the queries come.
 FLICKER = """

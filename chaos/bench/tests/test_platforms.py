@@ -96,6 +96,16 @@ def test_a_timeout_does_not_slow_the_writer_down(silent):
     assert attempt.error == "timed out" != DEADLINE
 
 
+def test_the_writer_neither_cancels_nor_retries(postgres):
+    writer = SteadyWriter(WORKLOAD, 10, [postgres.endpoint], postgres.as_user("waits"), timeout_s=0.2)
+    task = writer.task("steady", 0)
+    attempt = asyncio.run(task.start())
+    writer.done(task, attempt)
+    waiting = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+    assert postgres.query(waiting) == [(True,)]
+    assert (attempt.outcome, writer.follow_up(task, attempt)) == ("unknown", None)
+
+
 def test_patroni_has_its_lowest_timeouts_and_published_ports():
     objects = list(yaml.safe_load_all(manifests("image:1", "1234", Sizing("0", "64MB"))))
     [secret] = [one["stringData"] for one in objects if one["kind"] == "Secret"]

@@ -69,7 +69,7 @@ def confirmed(events: Events, member: str, until: float) -> list[float]:
     if not run_of(events).sync_standbys:
         return []
     acked = [e for e in events if isinstance(e, Operation) and e.outcome == "ok" and e.server == member]
-    return [e.sent for e in acked if e.sent <= until]
+    return [e.sent for e in acked if e.sent <= until and e.workload[-6:] != "@retry" and e.error == ""]
 
 
 def is_last_of(seen: Sequence[Reign], member: str) -> bool:

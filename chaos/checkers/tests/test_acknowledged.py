@@ -32,6 +32,26 @@ def test_only_what_was_acknowledged_can_be_lost(outcome: Outcome, present: list[
     assert len(lost(indexed(op("v", 1, outcome), holds(*present)))) == expected
 
 
+def test_a_write_that_was_acknowledged_with_a_warning_can_be_lost() -> None:
+    warned = replace(op("v", 1), error="WARNING: canceling wait for synchronous replication")
+    assert len(lost(indexed(warned, holds()))) == 1
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_a_row_that_only_a_retry_was_told_about_can_be_lost(step: int) -> None:
+    attempts = [op("v", 1, "unknown"), op("v", 2, server="a", workload="w@retry")][::step]
+    history = indexed(attempts, holds())
+    assert lost(history)[0].examples == ("v (w@retry, acknowledged at +2.000 s by a) is not on a, b",)
+    assert history.twice == []
+    assert lost(indexed(attempts, holds("v"))) == []
+
+
+def test_the_row_of_a_retry_does_not_replace_one_that_was_read() -> None:
+    retry = op("v@retry-1", 3, workload="w@retry")
+    history = indexed(op("v", 1, "unknown"), read("v", 2, found=True), retry, holds("v@retry-1"))
+    assert (len(shown_then_lost(history)), lost(history), unexpected(history)) == (1, [], [])
+
+
 def test_an_incomplete_read_back_loses_nothing() -> None:
     assert lost(indexed(op("v", 1), Present("a", "ledger", 9, (), last=False))) == []
 

@@ -122,6 +122,8 @@ def test_without_a_fault_answers_are_timed_from_the_promotion() -> None:
         ([op("x", 14, server="a", sent=13.8)], 0, 13),  # asynchronous: no standby had to acknowledge
         ([op("x", 14, "unknown", server="a", sent=13.8)], 1, 13),
         ([op("x", 14, server="b", sent=13.8)], 1, 13),
+        ([op("x", 14, server="a", sent=13.8, workload="w@retry")], 1, 13),  # it may have written nothing
+        ([replace(op("x", 14, server="a", sent=13.8), error="WARNING: canceling wait")], 1, 13),
     ],
 )
 def test_a_primary_is_not_deposed_while_a_standby_acknowledges(

@@ -46,3 +46,8 @@ def test_writes_begun_after_the_target_must_not_be_restored(outcome: Outcome) ->
 def test_a_cluster_with_later_writes_fails() -> None:
     assert len(restored(ALL, CALL, {one.value for one in ALL})) == 1
     assert len(restored(ALL, CALL, set())) == 1
+
+
+def test_a_later_retry_may_have_found_a_row_from_before_the_target() -> None:
+    retry = Operation("pgpool@retry", "unknown", 11.0, 11.0, 11.1, "ok")
+    assert restored([*ALL, retry], CALL, {"before", "unknown"}) == []

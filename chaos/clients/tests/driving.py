@@ -53,7 +53,7 @@ def acknowledged(name: str, number: int) -> Callable[[Generator], bool]:
 
 
 @dataclass
-class FakeWorkload:
+class FakeWorkload(Workload):
     """A workload without a database. Every attempt takes `takes_s`, and every tenth blocks the loop for `blocks_s`."""
 
     name: str = "made"

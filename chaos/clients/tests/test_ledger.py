@@ -1,7 +1,6 @@
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 
 import psycopg2
 import pytest
@@ -16,9 +15,6 @@ from chaos.conftest import Postgres
 from chaos.events import Attempt
 from ha.tests.local_postgres import free_port
 
-CANCEL = """
-SELECT pid FROM pg_stat_activity WHERE CASE WHEN wait_event = 'SyncRep' THEN pg_cancel_backend(pid) END
-"""
 Make = Callable[..., Ledger]
 
 
@@ -55,29 +51,39 @@ def test_an_acknowledged_value_is_stored_and_names_its_server(postgres: Postgres
     assert postgres.stored(run) == [f"{run}-{ledger.name}-0"]
 
 
+def without_cancels(postgres: Postgres) -> AbstractContextManager[Endpoint]:
+    """Proxy one connection, so that a cancel request gets no answer."""
+    return rewriting_proxy(postgres.endpoint, b"", b"")
+
+
+def test_a_waiting_commit_that_the_cancel_does_not_end_is_unknown_and_may_be_stored(
+    postgres: Postgres,
+) -> None:
+    with without_cancels(postgres) as proxy:
+        ledger = Ledger("waits", 10, [proxy], postgres.as_user("waits"), timeout_s=0.3)
+        assert attempt(ledger, run="waits") == Attempt("unknown", DEADLINE)
+    assert postgres.stored("waits") == []
+    # Terminating the backend stops its wait, but the transaction is already committed locally.
+    terminate(postgres, "waits")
+    assert len(postgres.stored("waits")) == 1
+
+
 @BOTH
-def test_a_commit_that_no_standby_acknowledges_is_unknown_and_may_be_stored(
+def test_a_commit_is_cancelled_at_the_timeout_and_acknowledged_despite_the_warning(
     postgres: Postgres, make: Make
 ) -> None:
     ledger = make(postgres, "waits", timeout_s=0.3)
-    run = f"waits{ledger.name}"
-    assert attempt(ledger, run=run) == Attempt("unknown", DEADLINE)
-    ledger.close()
-    # Terminating the backend stops its wait, but the transaction is already committed locally.
-    terminate(postgres, "waits")
-    assert len(postgres.stored(run)) == 1
-
-
-@BOTH
-def test_a_cancelled_wait_is_acknowledged_with_the_servers_warning(postgres: Postgres, make: Make) -> None:
-    ledger = make(postgres, "waits")
-    with ThreadPoolExecutor(1) as threads:
-        ending = threads.submit(attempt, ledger, run="cancelled")
-        eventually(lambda: bool(postgres.query(CANCEL)))
-        ended = ending.result()
-    ledger.close()
-    assert ended.outcome == "ok"
-    assert "might not have been replicated" in ended.error
+    before = backends(postgres, "waits")
+    try:
+        ended = attempt(ledger, run="cancelled")
+        assert ended.outcome == "ok"
+        assert "might not have been replicated" in ended.error
+        # The session is not used again, because a cancel request can arrive late.
+        eventually(lambda: backends(postgres, "waits") == max(before - 1, 0))
+    finally:
+        # A commit that still waits would block the tests that lock the table.
+        ledger.close()
+        terminate(postgres, "waits")
 
 
 @BOTH
@@ -87,6 +93,8 @@ def test_an_insert_that_times_out_before_commit_is_a_failure(postgres: Postgres,
     with holder, holder.cursor() as cursor:
         cursor.execute("LOCK TABLE chaos_ledger")
         assert attempt(ledger, run="held") == Attempt("fail", DEADLINE)
+        # Without the cancel request, the backend would not notice that its client has left.
+        eventually(lambda: not postgres.query("SELECT 1 FROM pg_locks WHERE NOT granted"), within=5)
     holder.close()
     ledger.close()
     assert postgres.stored("held") == []
@@ -247,12 +255,11 @@ def test_every_second_read_is_for_an_unacknowledged_write(postgres: Postgres) ->
 
 
 def test_a_write_with_an_unknown_outcome_is_read_later(postgres: Postgres) -> None:
-    writes = ledger(postgres, "waits")
-    attempt(writes, 0, "maybe")
+    writes = ledger(postgres)
+    writes.done(writes.task("maybe", 0), Attempt("unknown"))
     task = reads(postgres, writes).task("maybe", 1)
     assert task is not None
     assert task.value == "maybe-ledger-0"
-    postgres.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'waits'")
 
 
 def test_a_failed_read_records_the_error(postgres: Postgres) -> None:
@@ -304,6 +311,12 @@ def test_creating_and_dropping_the_ledger_are_idempotent(postgres: Postgres) -> 
     for step in (forget, forget, prepare, prepare):
         step([postgres.endpoint], postgres.login)
     assert postgres.stored("any") == []
+
+
+def test_the_ledger_of_an_earlier_release_gets_its_key(postgres: Postgres) -> None:
+    postgres.query("ALTER TABLE chaos_ledger DROP COLUMN key")
+    prepare([postgres.endpoint], postgres.login)
+    assert attempt(fresh(postgres), run="upgraded").outcome == "ok"
 
 
 def test_preparing_an_existing_ledger_does_not_wait_for_open_inserts(postgres: Postgres) -> None:

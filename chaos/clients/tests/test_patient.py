@@ -53,8 +53,12 @@ def test_each_session_that_the_server_closed_is_reported_once(postgres: Postgres
     assert {attempt.outcome for attempt in attempts[-SESSIONS:]} == {"ok"}
 
 
-def test_a_client_timeout_is_not_reported_as_a_closed_session(client: Make) -> None:
-    assert write(client("waits", timeout_s=0.1), 100).error == DEADLINE
+def test_a_client_timeout_is_not_reported_as_a_closed_session(postgres: Postgres, client: Make) -> None:
+    postgres.query("BEGIN; LOCK chaos_ledger")
+    try:
+        assert write(client("todo", timeout_s=0.1), 100).error == DEADLINE
+    finally:
+        postgres.query("ROLLBACK")
 
 
 def test_an_sql_error_is_not_reported_as_a_closed_session(client: Make) -> None:

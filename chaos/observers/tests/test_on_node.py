@@ -88,7 +88,7 @@ def test_the_recorder_writes_with_a_given_login(postgres: Postgres, here: Here) 
     assert "unused" not in " ".join(in_container("node", "container", command))
 
 
-def test_blocked_writes_do_not_delay_later_writes(postgres: Postgres, here: Here) -> None:
+def test_blocked_writes_are_cancelled_and_do_not_delay_later_writes(postgres: Postgres, here: Here) -> None:
     postgres.query("ALTER ROLE todo IN DATABASE todo SET synchronous_commit = on")
     try:
         impatient = Here(here.port, here.folder, timeout=recorder.TIMEOUT_S)
@@ -97,8 +97,8 @@ def test_blocked_writes_do_not_delay_later_writes(postgres: Postgres, here: Here
         postgres.query("ALTER ROLE todo IN DATABASE todo RESET synchronous_commit")
         postgres.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'todo'")
     writes = sorted((one for one in events if isinstance(one, Operation)), key=lambda one: one.sent)
-    assert {(one.outcome, one.error) for one in writes} == {
-        ("unknown", "deadline"),
+    assert {(one.outcome, one.error.partition(" due to ")[0]) for one in writes} == {
+        ("ok", "WARNING: canceling wait for synchronous replication"),
         ("unknown", "its recorder ended"),
     }
     assert writes[1].sent < writes[0].completed
