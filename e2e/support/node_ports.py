@@ -8,13 +8,15 @@ from e2e.support.kubectl import Kubectl
 __all__ = [
     "DECLARED_READ_PORT",
     "JDBC_READ_PORT",
+    "READY_PGBOUNCERS_PORT",
     "READY_POOLERS_PORT",
     "REPLICAS_READ_PORT",
     "expose",
     "expose_read_service",
 ]
 
-DECLARED_READ_PORT, JDBC_READ_PORT, READY_POOLERS_PORT, REPLICAS_READ_PORT = 30433, 30434, 30439, 30449
+DECLARED_READ_PORT, JDBC_READ_PORT, REPLICAS_READ_PORT = 30433, 30434, 30449
+READY_PGBOUNCERS_PORT, READY_POOLERS_PORT = 30438, 30439
 """These are in chaos.targets.kind_entry.TEST_PORTS, and the chaos suite does not use them."""
 
 
