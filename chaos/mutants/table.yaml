@@ -24,13 +24,21 @@ async:
   implied: [outside-newest-history, shown-then-lost]
   ci: true
 
+module-off:
+  safety: keeping a cancelled commit waiting for its standby
+  how: "failpoint module-off: without the preload module, a cancel ends the wait and the commit reports success"
+  change: {agents/postgres: {failpoints: {module-off: true}}}
+  experiment: commits-cancelled
+  red: lost
+  implied: [outside-newest-history, shown-then-lost]
+
 gate-open:
   safety: the election quorum
   how: "failpoint gate-open: an instance is promoted regardless of which instances voted and how much WAL they have"
   change: {agents/postgres: {failpoints: {gate-open: true}}}
   experiment: standby-parted-from-primary
   red: lost
-  implied: [outside-newest-history]
+  implied: [outside-newest-history, shown-then-lost]
 
 promise-volatile:
   safety: persisting a vote on disk
@@ -44,7 +52,7 @@ promise-volatile:
   beside: {agents/postgres: {failpoints: {hold-before-promote: 15, fence-off: true}}}
   experiment: standby-restarted-in-a-vote
   red: lost
-  implied: [outside-newest-history]
+  implied: [outside-newest-history, shown-then-lost]
 
 lock-off:
   safety: the lock that serialises an instance's decisions
@@ -59,7 +67,7 @@ lock-off:
   experiment: standby-asked-while-it-joins
   red: lost
   # The standby has WAL that the winner lacks, so it cannot stream from the winner until it is re-cloned.
-  implied: [outside-newest-history, redundancy, stale-read]
+  implied: [outside-newest-history, shown-then-lost, redundancy, stale-read]
 
 lineage-off:
   safety: comparing WAL positions by epoch before LSN
@@ -71,7 +79,7 @@ lineage-off:
   beside: {agents/postgres: {failpoints: {long-branch: true}}}
   experiment: longer-branch-returns
   red: lost
-  implied: [outside-newest-history]
+  implied: [outside-newest-history, shown-then-lost]
 
 fence-off:
   safety: self-fencing of an isolated primary
@@ -181,7 +189,7 @@ sync-of-three:
   change: {agents/postgres: {failpoints: {sync-of-three: true}}}
   experiment: two-of-five-cut-off
   red: lost
-  implied: [outside-newest-history]
+  implied: [outside-newest-history, shown-then-lost]
 
 newcomers-confirm:
   safety: accepting acknowledgements only from voting instances
@@ -189,4 +197,4 @@ newcomers-confirm:
   change: {agents/postgres: {failpoints: {newcomers-confirm: true}}}
   experiment: primary-cut-off-with-newcomer
   red: lost
-  implied: [outside-newest-history]
+  implied: [outside-newest-history, shown-then-lost]
