@@ -58,7 +58,7 @@ SETTINGS = {
     "SET ROLE": ("SET ROLE todo", "current_setting('role') <> 'none'"),
 }
 """Session state that a client keeps: the statement that creates it, and a condition that detects it."""
-REFUSED_STATE = "CREATE TEMP TABLE mine ()", "SELECT pg_advisory_lock(6432)", "LISTEN news"
+REFUSED_STATE = "CREATE TEMP TABLE todos ()", "SELECT pg_advisory_lock(6432)", "LISTEN news"
 TRACKED_PARAMETERS = {
     "timezone": ("Asia/Tokyo", "America/Lima"),
     "client_encoding": ("LATIN1", "LATIN2"),

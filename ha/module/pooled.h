@@ -6,7 +6,8 @@
 #include "nodes/parsenodes.h"
 #include "utils/guc.h"
 
-/* The end of every error that transaction pooling causes. It is no hint, because many drivers do not show hints. */
+/* The ends of the errors that transaction pooling causes. They are no hints, because many drivers do not show hints. */
+#define ONE_TRANSACTION " cannot outlast a transaction at port 6432"
 #define USE_5432 "; use port 5432 for this"
 
 /* pooled_settings.c */
@@ -17,6 +18,16 @@ bool take_saved_settings(VariableSetStmt *statement, const char *query);
 void restore_login_options(GucAction action);
 void commit_settings(void);
 void report_settings(void);
+void mark_as_lost(const char *parameter);
+bool is_lost(const char *parameter);
+
+/* pooled_temporary.c */
+void note_temporary_objects(void);
+void commit_temporary_objects(void);
+bool may_have_temporary_objects(void);
+void drop_temporary_objects(void);
+bool has_lost_tables(void);
+void check_table_creation(Node *statement);
 
 /* pooled_statements.c */
 void start_statements(void);
@@ -24,6 +35,7 @@ void note_parsed_statement(void);
 void note_sql_statement(const char *name);
 void deallocate_sql_statement(const char *name);
 bool is_expired_statement(const char *query);
+bool is_being_analyzed_again(const char *query);
 void drop_statements(void);
 
 /* pooled_random.c */

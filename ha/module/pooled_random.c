@@ -7,7 +7,6 @@
 #include "utils/fmgrprotos.h"
 #include "utils/guc_tables.h"
 
-/* A setting, so that it goes with the client. */
 #define LOST_SEED "kube_flask.lost_seed"
 
 static bool is_seeded;
@@ -21,22 +20,14 @@ is_random(Oid function)
 		function == F_RANDOM_INT8_INT8 || function == F_RANDOM_NUMERIC_NUMERIC;
 }
 
-static bool
-has_lost_seed(void)
-{
-	const char *value = GetConfigOption(LOST_SEED, true, false);
-
-	return value && value[0] != '\0';
-}
-
 static void
 check_function(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
 {
 	if (access == OAT_FUNCTION_EXECUTE && object == F_SETSEED)
 		is_seeded = true;
-	if (access == OAT_FUNCTION_EXECUTE && is_random(object) && !is_seeded && has_lost_seed())
+	if (access == OAT_FUNCTION_EXECUTE && is_random(object) && !is_seeded && is_lost(LOST_SEED))
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				errmsg("the seed of random() cannot outlast a transaction at port 6432" USE_5432),
+				errmsg("the seed of random()" ONE_TRANSACTION USE_5432),
 				errhint("Call setseed() in this transaction, or run RESET " LOST_SEED " for unseeded numbers."));
 	if (next_access_hook)
 		next_access_hook(access, catalog, object, column, argument);
@@ -55,7 +46,7 @@ drop_seed(void)
 	if (!is_seeded)
 		return;
 	DirectFunctionCall1(setseed, Float8GetDatum(pg_prng_double(&pg_global_prng_state)));
-	SetConfigOption(LOST_SEED, "on", PGC_USERSET, PGC_S_SESSION);
+	mark_as_lost(LOST_SEED);
 	is_seeded = false;
 }
 

@@ -6,61 +6,34 @@
  *
  * - Settings go with the client (pooled_settings.c).
  * - What causes an error when it is missed is dropped, and the error gets an explanation: prepared statements, cursors,
- *   currval() and the seed of random().
- * - What a client would not miss is refused: LISTEN, and a commit that leaves a temporary object, an advisory lock or a
- *   connection of dblink.
+ *   temporary tables, currval() and the seed of random().
+ * - What a client would not miss is refused: LISTEN, and a commit that leaves an advisory lock or a connection of dblink.
  */
 #include "pooled.h"
 
-#include "access/genam.h"
-#include "access/table.h"
 #include "access/xact.h"
-#include "catalog/namespace.h"
-#include "catalog/pg_depend.h"
-#include "catalog/pg_namespace.h"
 #include "commands/sequence.h"
-#include "commands/tablecmds.h"
 #include "libpq/libpq.h"
 #include "libpq/protocol.h"
 #include "miscadmin.h"
 #include "replication/walsender.h"
+#include "storage/lock.h"
 #include "tcop/pquery.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
-#include "utils/fmgroids.h"
-#include "utils/snapmgr.h"
 
-#define ONE_TRANSACTION " cannot outlast a transaction at port 6432"
+/* The start of PgBouncer's connect_query. PgBouncer uses a connection even if that query has failed. */
+#define CONNECT_QUERY "/* kube_flask.pooled */"
 
 static bool is_pooled;
-
-/* These two describe the time since the last ReadyForQuery outside a transaction. */
-static bool may_have_temporary_objects;
+static bool has_connect_query_failed;
+/* Whether the client has got an error since the last ReadyForQuery. */
 static bool has_sent_error;
 
 static ProcessUtility_hook_type next_utility_hook;
 static emit_log_hook_type next_log_hook;
 static const PQcommMethods *next_methods;
 static PQcommMethods methods;
-
-static bool
-has_temporary_objects(void)
-{
-	Oid schema, toast_schema;
-	ScanKeyData keys[2];
-
-	GetTempNamespaceState(&schema, &toast_schema);
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(NamespaceRelationId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(schema));
-
-	Relation dependencies = table_open(DependRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(dependencies, DependReferenceIndexId, true, nullptr, lengthof(keys), keys);
-	bool is_found = systable_getnext(scan) != nullptr;
-
-	systable_endscan(scan);
-	table_close(dependencies, AccessShareLock);
-	return is_found;
-}
 
 [[noreturn]] static void
 refuse_advisory_lock(void)
@@ -74,8 +47,7 @@ before_commit(XactEvent event, void *)
 {
 	if (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PRE_PREPARE)
 		return;
-	if (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE)
-		may_have_temporary_objects = true;
+	note_temporary_objects();
 
 	/* A procedure that commits keeps the connection, and can still clean up. */
 	if (ActivePortal)
@@ -86,16 +58,7 @@ before_commit(XactEvent event, void *)
 		refuse_advisory_lock();
 	if (close_dblink_connections())
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("dblink_connect()" ONE_TRANSACTION USE_5432));
-	if (may_have_temporary_objects)
-	{
-		/* PostgreSQL would run ON COMMIT DROP only after this callback. */
-		PreCommit_on_commit_actions();
-		CommandCounterIncrement();
-		if (has_temporary_objects())
-			ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					errmsg("a temporary table or other temporary object" ONE_TRANSACTION USE_5432),
-					errhint("CREATE TEMPORARY TABLE ... ON COMMIT DROP works at both ports."));
-	}
+	commit_temporary_objects();
 }
 
 /* Drop held cursors, and what a transaction or a procedure has left because it did not reach its last commit. */
@@ -105,12 +68,12 @@ drop_leftovers(void)
 	MemoryContext context = CurrentMemoryContext;
 
 	StartTransactionCommand();
-	PushActiveSnapshot(GetTransactionSnapshot());
+	/* In the client's default mode, a snapshot could wait for other transactions. */
+	XactIsoLevel = XACT_READ_COMMITTED;
 	PortalHashTableDeleteAll();
 	close_dblink_connections();
-	if (may_have_temporary_objects)
-		ResetTempTableNamespace();
-	PopActiveSnapshot();
+	if (may_have_temporary_objects())
+		drop_temporary_objects();
 	CommitTransactionCommand();
 	MemoryContextSwitchTo(context);
 }
@@ -126,7 +89,7 @@ release_connection(void)
 	PG_exception_stack = nullptr;
 	if (had_lock)
 		LockReleaseSession(USER_LOCKMETHOD);
-	if ((may_have_temporary_objects && has_sent_error) || may_have_dblink_connections() || !ThereAreNoReadyPortals())
+	if (may_have_temporary_objects() || may_have_dblink_connections() || !ThereAreNoReadyPortals())
 		drop_leftovers();
 	ResetSequenceCaches();
 	drop_statements();
@@ -138,7 +101,6 @@ release_connection(void)
 	/* The client has rolled back, and takes the lock for its own. After this error, ReadyForQuery is sent again. */
 	if (had_lock && !has_sent_error)
 		refuse_advisory_lock();
-	may_have_temporary_objects = has_sent_error = false;
 }
 
 static int
@@ -146,6 +108,8 @@ send_message(char type, const char *body, size_t length)
 {
 	static bool has_reported;
 
+	if (type == PqMsg_ReadyForQuery && has_connect_query_failed)
+		ereport(FATAL, errmsg("terminating a connection of PgBouncer whose connect_query has failed"));
 	if (is_pooled)
 	{
 		if (type == PqMsg_ReadyForQuery && body[0] == 'I')
@@ -154,6 +118,8 @@ send_message(char type, const char *body, size_t length)
 			note_parsed_statement();
 		else if (type == PqMsg_ErrorResponse)
 			has_sent_error = true;
+		if (type == PqMsg_ReadyForQuery)
+			has_sent_error = false;
 	}
 	else if (am_walsender && type == PqMsg_ReadyForQuery && !has_reported)
 	{
@@ -181,18 +147,24 @@ cause_of(const ErrorData *error)
 	if (error->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE &&
 		(is_raised_in(error, "currval_oid") || is_raised_in(error, "lastval")))
 		return "that value" ONE_TRANSACTION;
-	if (is_raised_in(error, "RevalidateCachedQuery"))
+	if (error->sqlerrcode == ERRCODE_UNDEFINED_TABLE && has_lost_tables())
+		return "a temporary table" ONE_TRANSACTION;
+	if (is_raised_in(error, "RevalidateCachedQuery") ||
+		((error->sqlerrcode == ERRCODE_DATATYPE_MISMATCH || error->sqlerrcode == ERRCODE_UNDEFINED_FUNCTION) &&
+		 is_being_analyzed_again(debug_query_string)))
 		return "the clients of port 6432 share prepared statements";
 	return nullptr;
 }
 
 static void
-explain_error(ErrorData *error)
+examine_error(ErrorData *error)
 {
-	const char *cause = error->elevel == ERROR ? cause_of(error) : nullptr;
+	const char *cause = error->elevel == ERROR && is_pooled ? cause_of(error) : nullptr;
 
 	if (cause)
 		error->message = psprintf("%s: %s" USE_5432, error->message, cause);
+	if (error->elevel == ERROR && !am_walsender && debug_query_string)
+		has_connect_query_failed |= strncmp(debug_query_string, CONNECT_QUERY, strlen(CONNECT_QUERY)) == 0;
 	if (next_log_hook)
 		next_log_hook(error);
 }
@@ -206,8 +178,6 @@ start_pooled_session(const char *login_options)
 	start_random();
 	start_dblink();
 	RegisterXactCallback(before_commit, nullptr);
-	next_log_hook = emit_log_hook;
-	emit_log_hook = explain_error;
 }
 
 /* Return true if the statement has been dealt with, so that PostgreSQL must not run it. */
@@ -228,6 +198,7 @@ intercept(Node *statement, const char *query, bool is_top_level)
 	}
 	if (!is_pooled)
 		return false;
+	check_table_creation(statement);
 	if (IsA(statement, ListenStmt))
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("LISTEN" ONE_TRANSACTION USE_5432));
 	if (IsA(statement, PrepareStmt))
@@ -264,6 +235,8 @@ init_pooled_session(void)
 
 	next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = run_utility;
+	next_log_hook = emit_log_hook;
+	emit_log_hook = examine_error;
 
 	next_methods = PqCommMethods;
 	methods = *next_methods;

@@ -26,10 +26,11 @@
 #include "utils/guc_tables.h"
 #include "utils/memutils.h"
 #include "utils/plancache.h"
+#include "utils/timeout.h"
 #include "utils/varlena.h"
 
 /* ha/pgpool/pgbouncer_settings.py has the same number of parts. */
-constexpr int PARTS = 16;
+constexpr int PARTS = 48;
 constexpr int PART_BYTES = 120;
 constexpr int MAX_BYTES = PARTS * PART_BYTES;
 #define PART_PREFIX "kube_flask.session_"
@@ -50,6 +51,8 @@ static char login_text[MAX_BYTES + 1];
 static char *initial_text;
 
 static List *login_option_names;
+/* The encoding in which PostgreSQL reads the next query, which may be PgBouncer's for another client. */
+static int query_encoding;
 /* The head of PostgreSQL's private list of the parameters that differ from their built-in defaults. */
 static dlist_node *non_default_list;
 static MemoryContext scratch;
@@ -137,7 +140,7 @@ unescaped(char *value)
 }
 
 static char *
-entry_of(Parameter *parameter, char kind)
+entry_with(Parameter *parameter, char kind, const char *value)
 {
 	StringInfoData entry;
 
@@ -145,9 +148,15 @@ entry_of(Parameter *parameter, char kind)
 	appendStringInfoChar(&entry, kind);
 	append_escaped(&entry, parameter->name, true);
 	appendStringInfoChar(&entry, '=');
-	append_escaped(&entry, ShowGUCOption(parameter, false), false);
+	append_escaped(&entry, value, false);
 	appendStringInfoChar(&entry, ';');
 	return entry.data;
+}
+
+static char *
+entry_of(Parameter *parameter, char kind)
+{
+	return entry_with(parameter, kind, ShowGUCOption(parameter, false));
 }
 
 static int
@@ -229,7 +238,13 @@ given_login_options(void)
 			: debug_query_string && strstr(debug_query_string, psprintf("SET %s=", name));
 
 		if (is_given)
-			appendStringInfoString(&text, entry_of(parameter, LOGIN_OPTION));
+		{
+			/* PostgreSQL does not convert login options, so restore the bytes that the client has sent. */
+			const char *value = ShowGUCOption(parameter, false);
+
+			value = pg_server_to_any(value, strlen(value), query_encoding);
+			appendStringInfoString(&text, entry_with(parameter, LOGIN_OPTION, value));
+		}
 	}
 	return text.data;
 }
@@ -276,12 +291,28 @@ begins_with_login_option(const char *query)
 	return false;
 }
 
+/* PgBouncer's query runs with the previous client's settings, which must not affect it. */
+static void
+disregard_previous_client(const char *name)
+{
+	disable_timeout(STATEMENT_TIMEOUT, false);
+	disable_timeout(TRANSACTION_TIMEOUT, false);
+	QueryCancelPending = TransactionTimeoutPending = false;
+
+	/* A value such as "ISO" keeps the present order of day and month. */
+	if (strcmp(name, "datestyle") == 0)
+		SetConfigOption(name, nullptr, PGC_USERSET, PGC_S_SESSION);
+}
+
 /* Note what PgBouncer asks for with this SET, and return true if it is a part of the text. */
 bool
 take_saved_settings(VariableSetStmt *statement, const char *query)
 {
 	unsigned number;
 	bool is_part = sscanf(statement->name, PART_PREFIX "%2u", &number) == 1 && number < PARTS;
+
+	if (strstr(query, "SET " PART_PREFIX))
+		disregard_previous_client(statement->name);
 
 	/* New clients have the same text as their pool's first connection, which knows PgBouncer's query by its spelling. */
 	if (!is_wanted && (is_part || (is_new(reported[0]) && begins_with_login_option(query))))
@@ -294,17 +325,22 @@ take_saved_settings(VariableSetStmt *statement, const char *query)
 	return is_part;
 }
 
-/* A SECURITY DEFINER function can set what its caller could not set again on another connection. */
+/*
+ * Refuse what could not be set again on another connection: temp_buffers, which is fixed after a temporary table's first
+ * use, and what a SECURITY DEFINER function has set for a caller without that right.
+ */
 static void
 refuse_unless_settable(Parameter *parameter)
 {
 	const char *name = parameter->name;
 
+	if (strcmp(name, "temp_buffers") == 0)
+		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("temp_buffers" ONE_TRANSACTION USE_5432));
 	if (parameter->context == PGC_USERSET || pg_parameter_aclcheck(name, GetSessionUserId(), ACL_SET) == ACLCHECK_OK)
 		return;
 	if (strcmp(pstrdup(GetConfigOption(name, false, false)), GetConfigOptionResetString(name)) != 0)
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				errmsg("a privileged function's SET of \"%s\" cannot outlast a transaction at port 6432" USE_5432, name),
+				errmsg("a privileged function's SET of \"%s\"" ONE_TRANSACTION USE_5432, name),
 				errhint("SET LOCAL works at both ports."));
 	SetConfigOption(name, nullptr, PGC_SUSET, PGC_S_SESSION);
 }
@@ -331,7 +367,7 @@ commit_settings(void)
 		text_of(session_parameters());
 }
 
-/* All clients share the prepared statements, whose literals were read in the time zone and date style of one of them. */
+/* All clients share the prepared statements, which were analyzed with the locale and the options of one of them. */
 static void
 reparse_if_literals_differ(List *parameters)
 {
@@ -361,6 +397,7 @@ report_settings(void)
 
 	is_wanted = false;
 	restore_login_options(GUC_ACTION_SET);
+	query_encoding = pg_get_client_encoding();
 	ReportChangedGUCOptions();
 
 	List *parameters = session_parameters();
@@ -385,6 +422,21 @@ report_settings(void)
 	}
 	MemoryContextSwitchTo(outer);
 	MemoryContextReset(scratch);
+}
+
+/* Note in a parameter, which goes with the client, that some of its state was dropped. */
+void
+mark_as_lost(const char *parameter)
+{
+	SetConfigOption(parameter, "on", PGC_USERSET, PGC_S_SESSION);
+}
+
+bool
+is_lost(const char *parameter)
+{
+	const char *value = GetConfigOption(parameter, true, false);
+
+	return value && value[0] != '\0';
 }
 
 /* Report the text of new clients. PgBouncer sets no parameter of which it lacks a value. */

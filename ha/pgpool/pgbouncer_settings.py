@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 __all__ = ["connect_query", "login_options", "tracked_parameters"]
 
-PARTS = tuple(f"kube_flask.session_{number}" for number in range(16))
+PARTS = tuple(f"kube_flask.session_{number}" for number in range(48))
 """The parts of the text in which the server reports all settings of a session."""
 REPORTED = (
     "DateStyle",
@@ -55,4 +55,5 @@ def connect_query(options: Iterable[str], except_for: Iterable[str] = ()) -> str
     statement = f"SET kube_flask.pooled = '{','.join(options)}'"
     if roles := ", ".join(f"'{role}'" for role in except_for):
         statement = f"DO $$ BEGIN IF session_user NOT IN ({roles}) THEN {statement}; END IF; END $$"
-    return "'{}'".format(statement.replace("'", "''"))
+    # By this comment, the module recognizes a failure of the statement, and closes the connection.
+    return "'/* kube_flask.pooled */ {}'".format(statement.replace("'", "''"))

@@ -12,6 +12,7 @@ from ha.pgpool.tests.test_budget_with_pgbouncer import Pooler, keep, pooler_for
 from ha.tests.local_postgres import Postgres, rows
 from ha.tests.waiting import until
 
+COMMAND_OK, PIPELINE_SYNC = 1, 10
 SCHEMA = """
 CREATE TABLE orders (n serial);
 CREATE SCHEMA acme CREATE VIEW who AS SELECT 'acme'::text;
@@ -101,3 +102,18 @@ def parse(session, name, statement):
 def execute(session, name, *values):
     array = (ctypes.c_char_p * len(values))(*(one.encode() for one in values))
     return libpq(session, "PQexecPrepared", name.encode(), len(values), array, None, None, 0)
+
+
+def pipeline(session, *statements):
+    """Send the statements with one Sync after the last, and wait for it."""
+    library, connection = ctypes.CDLL(psycopg2._psycopg.__file__), ctypes.c_void_p(session.pgconn_ptr)
+    library.PQgetResult.restype = ctypes.c_void_p
+    library.PQenterPipelineMode(connection)
+    for statement in statements:
+        library.PQsendQueryParams(connection, statement.encode(), 0, None, None, None, None, 0)
+    library.PQpipelineSync(connection)
+    statuses = []
+    while PIPELINE_SYNC not in statuses:
+        if result := library.PQgetResult(connection):
+            statuses.append(library.PQresultStatus(ctypes.c_void_p(result)))
+    assert statuses == [COMMAND_OK] * len(statements) + [PIPELINE_SYNC]

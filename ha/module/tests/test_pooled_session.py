@@ -7,7 +7,8 @@ import psycopg2.errors
 import pytest
 
 from ha.base.failpoints import Failpoints
-from ha.module.tests.pooled import execute, libpq, parse, ports_of, value
+from ha.module.tests.pooled import execute, libpq, parse, pipeline, ports_of, value
+from ha.pgpool.pgbouncer_settings import connect_query
 from ha.tests.local_postgres import rows
 
 pytestmark = pytest.mark.full
@@ -33,10 +34,12 @@ def run_all(session, script):
     [
         "LISTEN news",
         "DO $$ BEGIN LISTEN news; END $$",
-        "CREATE TEMP TABLE mine ()",
-        f"BEGIN | {STORE} | CREATE TEMP TABLE mine () ON COMMIT DELETE ROWS | COMMIT",
+        "CREATE TEMP TABLE mine () | TABLE mine",
+        "CREATE TEMP TABLE IF NOT EXISTS mine AS SELECT 1 | CREATE TEMP TABLE IF NOT EXISTS mine (n int)",
+        f"BEGIN | {STORE} | CREATE TEMP TABLE orders () ON COMMIT DELETE ROWS | COMMIT",
+        "SET temp_buffers = '64MB'",
         "CREATE FUNCTION pg_temp.mine() RETURNS int RETURN 1",
-        "DO $$ BEGIN CREATE TEMP TABLE mine (); COMMIT; END $$",
+        "DO $$ BEGIN CREATE TEMP TABLE orders (); COMMIT; END $$",
         "SELECT pg_advisory_lock(1)",
         f"{STORE}; SELECT pg_try_advisory_lock_shared(1, 2)",
         f"BEGIN | {STORE} | SELECT pg_advisory_xact_lock(1), pg_advisory_lock(1) | COMMIT",
@@ -63,6 +66,9 @@ def test_what_would_outlast_a_transaction_fails_and_names_the_other_port(ports, 
     "script",
     [
         "BEGIN | CREATE TEMP TABLE mine (n serial PRIMARY KEY, t text) ON COMMIT DROP | COMMIT | SELECT 1",
+        "BEGIN | CREATE TEMP TABLE mine (n serial) | INSERT INTO mine VALUES (1) | COMMIT | SELECT 1",
+        "CREATE TEMP TABLE mine () | DROP TABLE IF EXISTS mine; CREATE TEMP TABLE mine AS SELECT 1; TABLE mine",
+        "CREATE TEMP TABLE mine () | CREATE TEMP TABLE IF NOT EXISTS other () ON COMMIT DELETE ROWS",
         "CREATE TEMP TABLE mine AS SELECT 1; DROP TABLE mine; SELECT 1",
         "DO $$ BEGIN CREATE TEMP TABLE mine (); COMMIT; DROP TABLE mine; END $$",
         "DO $$ BEGIN PERFORM pg_advisory_lock(1); COMMIT; PERFORM pg_advisory_unlock(1); END $$",
@@ -86,7 +92,7 @@ def test_what_ends_with_its_transaction_works(ports, script):
     "script",
     [
         "DO $$ BEGIN CREATE TEMP TABLE mine (); PERFORM pg_advisory_lock(1); COMMIT; PERFORM 1 / 0; END $$",
-        "BEGIN | SELECT pg_advisory_lock(1) | PREPARE mine AS SELECT 1 | SELECT 1 / 0",
+        "BEGIN | CREATE TEMP TABLE mine () | PREPARE mine AS SELECT 1 | SELECT 1 / 0",
     ],
 )
 def test_a_failed_transaction_leaves_nothing_and_gets_no_second_error(ports, script):
@@ -95,6 +101,38 @@ def test_a_failed_transaction_leaves_nothing_and_gets_no_second_error(ports, scr
         run_all(mine, script)
     rows(mine, "ROLLBACK")
     assert value(ports.pooled(), LEFT) == 0
+
+
+def test_the_rollback_of_a_failed_transaction_reports_that_its_advisory_lock_is_gone(ports):
+    mine = ports.pooled()
+    with pytest.raises(psycopg2.errors.DivisionByZero):
+        run_all(mine, "BEGIN | SELECT pg_advisory_lock(1) | SELECT 1 / 0")
+    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+        rows(mine, "ROLLBACK")
+    assert value(mine, LEFT) == 0
+
+
+def test_a_pipeline_that_ends_with_a_rollback_leaves_no_temporary_table(ports):
+    pipeline(ports.pooled(), "DO $$ BEGIN CREATE TEMP TABLE mine (); COMMIT; END $$", "BEGIN", "ROLLBACK")
+    assert value(ports.pooled(), LEFT) == 0
+
+
+def test_a_shared_statement_reads_the_clock_again(ports):
+    times = set()
+    for client in (ports.pooled(), ports.pooled()):
+        parse(client, "now", "SELECT 'now'::timestamptz")
+        times.add(execute(client, "now"))
+    assert len(times) == 2
+
+
+def test_a_shared_statement_with_other_parameter_types_names_the_other_port(ports):
+    for schema in ("one", "two"):
+        rows(ports.direct(), f"CREATE SCHEMA {schema}; CREATE TYPE {schema}.state AS ENUM ('new')")
+        rows(ports.direct(), f"CREATE TABLE {schema}.jobs (state {schema}.state)")
+        client = ports.pooled(options=f"-c search_path={schema}")
+        parse(client, "insert", "INSERT INTO jobs VALUES ($1)")
+    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+        execute(client, "insert", "new")
 
 
 @pytest.mark.parametrize("name", ["", "'mine'"], ids=["unnamed", "named"])
@@ -110,6 +148,17 @@ def test_a_connection_of_dblink_lasts_for_one_transaction(ports, name):
     run_all(mine, f"BEGIN | {connect} | ROLLBACK")
     assert error_of(other, use)
     assert value(mine, "SELECT pg_backend_pid()") == value(other, "SELECT pg_backend_pid()")
+
+
+def test_a_server_connection_that_could_not_be_marked_serves_no_client(ports):
+    ports.server.query("REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC", "repmgr")
+    try:
+        session = ports.direct(dbname="repmgr")
+        with pytest.raises(psycopg2.Error):
+            rows(session, connect_query(["TimeZone"], except_for=["monitor"])[1:-1].replace("''", "'"))
+        assert session.closed
+    finally:
+        ports.server.query("GRANT USAGE ON LANGUAGE plpgsql TO PUBLIC", "repmgr")
 
 
 def test_a_direct_session_is_left_alone(ports):
@@ -246,7 +295,7 @@ def run_on_both(pooled, plain, transaction):
             error_of(plain, "ROLLBACK" if statement in ("COMMIT", "ROLLBACK") else "SELECT 1 / 0")
         else:
             assert type(error_of(plain, statement)) is type(error), statement
-    rows(plain, "DEALLOCATE ALL; CLOSE ALL")
+    rows(plain, "DEALLOCATE ALL; CLOSE ALL; DISCARD TEMP")
 
 
 def compare_with_plain_sessions(ports, seed):

@@ -1,6 +1,8 @@
 """Each client of PgBouncer keeps its own SETs and login options, with a real PgBouncer and real servers."""
 
 import subprocess
+import threading
+from contextlib import closing
 
 import psycopg2
 import psycopg2.errors
@@ -44,7 +46,7 @@ OPTIONS = {
         ("SET ROLE report", "SELECT current_user"),
         ("SET exit_on_error = on", "SHOW exit_on_error"),
         ("SET app.tenant = 'Żółw ''%41;=\\'", "SELECT nullif(current_setting('app.tenant', true), '')"),
-        (f"SET app.tenant = '{'x' * 1800}'", "SELECT nullif(current_setting('app.tenant', true), '')"),
+        (f"SET app.tenant = '{'x' * 5600}'", "SELECT nullif(current_setting('app.tenant', true), '')"),
         ("SET TIME ZONE INTERVAL '-03:30' HOUR TO MINUTE", "SELECT '2027-01-01 UTC'::timestamptz::text"),
         ("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY", "SHOW transaction_read_only"),
         ("BEGIN; SET work_mem = '9MB'; SET LOCAL work_mem = '8MB'; COMMIT", "SHOW work_mem"),
@@ -104,8 +106,8 @@ def test_login_options_are_kept_and_reset_returns_to_them(ports, is_first, reset
     mine, wanted = ports.pooled(options=options), state(ports.direct(options=options))
     assert state(mine) == wanted
     assert state(other) == state(ports.direct()) != wanted
-    for name in ("search_path", "statement_timeout", "timezone"):
-        rows(mine, f"SET {name} = '1'")
+    for name, other_value in (("search_path", "acme"), ("statement_timeout", "1min"), ("timezone", "UTC")):
+        rows(mine, f"SET {name} = '{other_value}'")
         ports.replace_connections()
         rows(mine, reset.format(name))
         assert state(mine) == wanted
@@ -122,6 +124,32 @@ def test_a_clients_first_set_is_no_login_option(ports, first):
     rows(mine, first)
     assert value(mine, WHO) == "acme"
     assert value(mine, f"RESET ALL; {WHO}") == "public"
+
+
+@pytest.mark.parametrize(
+    ("theirs", "option", "query"),
+    [
+        ("SET datestyle = 'ISO, DMY'", "datestyle=ISO", "SHOW datestyle"),
+        ("SET client_encoding = LATIN1", "search_path=żółw", "SELECT current_setting('search_path') ~ 'ż'"),
+    ],
+)
+def test_the_previous_client_does_not_change_what_a_login_option_means(ports, theirs, option, query):
+    rows(ports.pooled(), theirs)
+    assert value(ports.pooled(options=f"-c {option}"), query) == value(
+        ports.direct(options=f"-c {option}"), query
+    )
+
+
+def test_the_previous_clients_timeout_does_not_end_the_change_of_clients(ports):
+    hasty, mine = ports.pooled(), ports.pooled()
+    rows(mine, "SET ROLE report")
+    rows(hasty, "SET transaction_timeout = '500ms'")
+    admin = ports.opened.enter_context(closing(ports.server.connect("shop")))
+    # Setting the role again has to read this table.
+    rows(admin, "ALTER ROLE report CONNECTION LIMIT 5")
+    rows(admin, "BEGIN; LOCK pg_authid")
+    threading.Timer(1, rows, (admin, "COMMIT")).start()
+    assert value(mine, "SELECT current_user") == "report"
 
 
 def test_a_new_default_reaches_old_and_new_clients(ports):
@@ -141,7 +169,7 @@ def test_too_many_settings_are_refused_before_the_commit(ports):
     mine = ports.pooled()
     rows(mine, f"BEGIN; SET LOCAL app.token = '{'X' * 9000}'; COMMIT; SET search_path = acme")
     with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match="port 5432"):
-        rows(mine, f"INSERT INTO public.orders VALUES (-1); SET app.token = '{'x' * 2000}'")
+        rows(mine, f"INSERT INTO public.orders VALUES (-1); SET app.token = '{'x' * 5800}'")
     assert not rows(mine, "SELECT 1 FROM public.orders WHERE n = -1")
     assert value(mine, WHO) == "acme"
 
@@ -208,6 +236,11 @@ def test_a_shared_statement_reads_its_literals_with_each_clients_settings(ports)
     for client in clients.values():
         parse(client, "epoch", "SELECT extract(epoch FROM '1970-01-02'::timestamptz)::int")
     assert [execute(one, "epoch") for one in [*clients.values()] * 2] == ["86400", "54000"] * 2
+    assert execute(clients["UTC"], "epoch") == "86400"
+    rows(clients["UTC"], "BEGIN; SET LOCAL timezone = 'Asia/Tokyo'")
+    assert execute(clients["UTC"], "epoch") == "54000"
+    rows(clients["UTC"], "ROLLBACK")
+    assert execute(clients["UTC"], "epoch") == "86400"
 
 
 @pytest.mark.parametrize("kind", ["database", "true"])

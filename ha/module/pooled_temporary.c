@@ -1,0 +1,140 @@
+/*
+ * Let a temporary table end with its transaction, as with ON COMMIT DROP.
+ *
+ * A later use of the table fails by itself. What would go wrong without an error is refused: a table that hides another
+ * of the same name, and CREATE TEMPORARY TABLE IF NOT EXISTS after a table was dropped.
+ */
+#include "pooled.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_namespace.h"
+#include "commands/tablecmds.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+
+#define LOST_TABLES "kube_flask.lost_tables"
+
+static bool may_have_objects;
+
+[[noreturn]] static void
+refuse(const char *what)
+{
+	ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("%s" ONE_TRANSACTION USE_5432, what),
+			errhint("CREATE TEMPORARY TABLE ... ON COMMIT DROP works at both ports."));
+}
+
+static void
+refuse_unless_droppable(const FormData_pg_depend *object)
+{
+	if (object->classid != RelationRelationId)
+		refuse("a temporary function or type");
+
+	const char *name = get_rel_name(object->objid);
+
+	foreach_oid(schema, fetch_search_path(true))
+	{
+		if (schema != object->refobjid && OidIsValid(get_relname_relid(name, schema)))
+			refuse(psprintf("the temporary table \"%s\", which hides another of that name,", name));
+	}
+}
+
+/* Return whether there is a temporary object, and raise an error if one cannot be dropped. */
+static bool
+check_objects(void)
+{
+	Oid schema, toast_schema;
+	ScanKeyData keys[2];
+	bool is_found = false;
+
+	GetTempNamespaceState(&schema, &toast_schema);
+	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(NamespaceRelationId));
+	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(schema));
+
+	Relation dependencies = table_open(DependRelationId, AccessShareLock);
+	SysScanDesc scan = systable_beginscan(dependencies, DependReferenceIndexId, true, nullptr, lengthof(keys), keys);
+
+	for (HeapTuple row; (row = systable_getnext(scan)); is_found = true)
+		refuse_unless_droppable((Form_pg_depend) GETSTRUCT(row));
+	systable_endscan(scan);
+	table_close(dependencies, AccessShareLock);
+	return is_found;
+}
+
+void
+note_temporary_objects(void)
+{
+	may_have_objects |= (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE) != 0;
+}
+
+/* Call this before the last commit of a statement. */
+void
+commit_temporary_objects(void)
+{
+	if (!may_have_objects)
+		return;
+
+	/* PostgreSQL would run ON COMMIT DROP only afterwards. */
+	PreCommit_on_commit_actions();
+	CommandCounterIncrement();
+	if (check_objects())
+	{
+		drop_temporary_objects();
+		mark_as_lost(LOST_TABLES);
+	}
+	may_have_objects = false;
+}
+
+bool
+may_have_temporary_objects(void)
+{
+	return may_have_objects;
+}
+
+void
+drop_temporary_objects(void)
+{
+	PushActiveSnapshot(GetTransactionSnapshot());
+	ResetTempTableNamespace();
+	PopActiveSnapshot();
+}
+
+bool
+has_lost_tables(void)
+{
+	return is_lost(LOST_TABLES);
+}
+
+/* Refuse a statement that would put an empty table in the place of one that the client has filled. */
+void
+check_table_creation(Node *statement)
+{
+	const RangeVar *table = nullptr;
+
+	if (IsA(statement, CreateStmt))
+	{
+		auto create = (CreateStmt *) statement;
+
+		if (create->if_not_exists && create->oncommit <= ONCOMMIT_PRESERVE_ROWS)
+			table = create->relation;
+	}
+	else if (IsA(statement, CreateTableAsStmt))
+	{
+		auto create = (CreateTableAsStmt *) statement;
+
+		if (create->if_not_exists && create->into->onCommit <= ONCOMMIT_PRESERVE_ROWS)
+			table = create->into->rel;
+	}
+	else if (IsA(statement, CreateSeqStmt) && ((CreateSeqStmt *) statement)->if_not_exists)
+		table = ((CreateSeqStmt *) statement)->sequence;
+
+	if (table && has_lost_tables() &&
+		(table->relpersistence == RELPERSISTENCE_TEMP || (table->schemaname && strcmp(table->schemaname, "pg_temp") == 0)))
+		refuse("IF NOT EXISTS could miss the rows of an earlier temporary table, which");
+}
