@@ -17,10 +17,15 @@ static bool is_enabled;
 
 /* PostgreSQL stores the option as it was spelled. Any other spelling than the default, such as false, is a choice. */
 static bool
+has_default_option(void)
+{
+	return IsLogicalWorker() && MySubscription && strcmp(MySubscription->synccommit, "off") == 0;
+}
+
+static bool
 must_be_synchronous(void)
 {
-	return IsLogicalWorker() && is_enabled && MySubscription && strcmp(MySubscription->synccommit, "off") == 0 &&
-		SyncRepStandbyNames[0] != '\0';
+	return has_default_option() && is_enabled && SyncRepStandbyNames[0] != '\0';
 }
 
 /* A worker sets its option at its start, and again after any change of the subscription. */
@@ -37,12 +42,12 @@ before_commit(XactEvent event, void *)
 {
 	static bool has_awaited_earlier_wal;
 
-	if (event != XACT_EVENT_PRE_COMMIT || !must_be_synchronous())
+	if (event != XACT_EVENT_PRE_COMMIT || !has_default_option())
 		return;
 
-	/* The parameter was turned on after the worker's start. */
-	if (synchronous_commit == SYNCHRONOUS_COMMIT_OFF)
-		SetConfigOption("synchronous_commit", "on", PGC_BACKEND, PGC_S_OVERRIDE);
+	/* kube_flask.synchronous_subscriptions can change while the worker runs. */
+	if (must_be_synchronous() != (synchronous_commit == SYNCHRONOUS_COMMIT_ON))
+		SetConfigOption("synchronous_commit", MySubscription->synccommit, PGC_BACKEND, PGC_S_OVERRIDE);
 
 	/* A worker begins by reporting its predecessor's position, which after a restart only this instance may have. */
 	if (!has_awaited_earlier_wal)

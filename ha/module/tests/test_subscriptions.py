@@ -113,13 +113,14 @@ def test_a_subscription_that_must_not_wait(servers, publisher, parameters, optio
         await_row(publisher, write(publisher))
 
 
-def test_turning_the_parameter_on_again_reaches_a_running_worker(servers, publisher):
-    with servers.primary(SYNCHRONOUS, *QUICK) as primary:
-        locally(primary, f"ALTER SYSTEM SET {SWITCH} = off", "SELECT pg_reload_conf()")
-        await_row(primary, f"SELECT WHERE NOT current_setting('{SWITCH}')::bool")
-        subscribe(primary, publisher)
-        await_row(publisher, write(publisher, "INSERT INTO orders VALUES (0)"))
-        locally(primary, f"ALTER SYSTEM RESET {SWITCH}", "SELECT pg_reload_conf()")
-        await_row(primary, f"SELECT WHERE current_setting('{SWITCH}')::bool")
+def test_a_change_of_the_parameter_reaches_a_running_worker(servers, publisher):
+    def turn(value):
+        locally(primary, f"ALTER SYSTEM SET {SWITCH} = {value}", "SELECT pg_reload_conf()")
+        await_row(primary, f"SELECT WHERE current_setting('{SWITCH}') = '{value}'")
         time.sleep(SETTLE_S)
-        assert_waits(primary, publisher, write(publisher), visible=1)
+
+    with streaming(servers, publisher) as primary:
+        turn("off")
+        await_row(publisher, write(publisher, "INSERT INTO orders VALUES (2)"))
+        turn("on")
+        assert_waits(primary, publisher, write(publisher), visible=2)
