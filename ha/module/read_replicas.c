@@ -40,7 +40,8 @@ serves_read_replica(void)
 	const int length = strlen("-reader");
 
 	return !am_db_walsender && MyWalSnd->sync_standby_priority == 0 &&
-		ordinal && ordinal - application_name >= length && strncmp(ordinal - length, "-reader", length) == 0;
+		ordinal && ordinal - application_name >= length && strncmp(ordinal - length, "-reader", length) == 0 &&
+		ordinal[1 + strspn(ordinal + 1, "0123456789")] == '\0';
 }
 
 /*

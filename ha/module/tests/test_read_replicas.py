@@ -143,7 +143,9 @@ def test_a_single_instance_holds_nothing_back(servers):
         write_and_await(primary, replica, 1)
 
 
-@pytest.mark.parametrize("name", ["postgres-3", "shop-reader-postgres-3", "reader-0", "mine"])
+@pytest.mark.parametrize(
+    "name", ["postgres-3", "shop-reader-postgres-3", "reader-0", "my-reader-prod", "mine"]
+)
 def test_other_replicas_and_clones_get_all_wal(servers, name):
     """A clone must not wait, because it may become the standby whose acknowledgement is missing."""
     with cluster(servers, 0, replica=name) as (primary, _, replica):
