@@ -5,6 +5,7 @@ No write is lost, and the write downtime of an upgrade meets a node drain's limi
 
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
@@ -12,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.clients.postgres import Endpoint
 from chaos.deadlines import DEADLINES
 from chaos.experiment import load
 from chaos.target import TargetError
@@ -25,6 +27,7 @@ from e2e.clients.declared import names
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import (
+    log_in,
     pgpool_endpoints,
     pod_uids,
     primary,
@@ -46,7 +49,8 @@ from e2e.support.release import (
     stop_pods,
 )
 from e2e.support.waiting import eventually
-from e2e.support.writers import Writers
+from e2e.support.writers import Writers, write
+from ha.tests.local_postgres import rows
 
 ROLLOUT_S = 600
 """Timeout for three instances in turn: each needs a switchover or restart, and must then stream for a while."""
@@ -56,6 +60,8 @@ APPLY = "apply", "--server-side"
 ONE_UPDATED = "postgres has 3 replicas, 3 ready, 1 updated; 3 are wanted."
 """The only problem of a healthy platform whose rollout stops after one instance."""
 NO_POOLER_UPDATED = "pgpool has 2 replicas, 2 ready, 0 updated; 2 are wanted."
+TENANT = "tenant, public"
+LEAKED = "a new client has inherited a search_path"
 DRAIN = load("drain").slowed(0.05)
 LIGHT_DRAIN = DRAIN.model_copy(update={"workloads": DRAIN.workloads | {"pooled": 1.0, "pooled-session": 1.0}})
 """A drain's clients and limits, with writers at the PgBouncer port too, at one operation per second each.
@@ -179,6 +185,14 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
             ) from error
 
 
+def write_as_tenant(target: KindTarget, pooler: Endpoint, row: str) -> None:
+    """Write a row as a new PgBouncer client that sets its search_path, and must not have inherited another's."""
+    with closing(log_in(target, pooler, "tenant")) as session:
+        assert rows(session, "SHOW search_path") != [(TENANT,)], LEAKED
+        rows(session, f"SET search_path = {TENANT}")
+        write(session, row)
+
+
 @pytest.mark.parametrize(
     ("versions", "back"),
     [
@@ -192,18 +206,27 @@ def test_the_release_is_upgraded(
 ) -> None:
     data, today = platform.data(), manifests_with(platform.settings, *AS_IN_PRODUCTION)
     timelines = [primary(platform.target).timeline]
-    with recorded(LIGHT_DRAIN) as live:
+    writes = [partial(write_as_tenant, platform.target, pooler) for pooler in platform.target.access.pooled()]
+    with Writers(platform.target) as tenants, recorded(LIGHT_DRAIN) as live:
+        tenants.start("tenant", writes, 1.0, continue_on_error=True)
         for folder in (today, versions.release, today)[: 3 if back else 1]:
             platform.upgrade(folder)
             live.wait_steady()
             assert live.wait_healthy() == []
             timelines.append(primary(platform.target).timeline)
+        assert [one for one in tenants.failed() if LEAKED in one.error] == []
+        assert tenants.lost() == set()
     # Each promotion starts a new timeline.
     switchovers = [after - before for before, after in pairwise(timelines)]
     measured("switchovers", switchovers)
     assert switchovers[0] == 1
     assert platform.data() == data
     assert platform.runs(versions.today)
+    # The new poolers have started beside an old primary, which could not keep a client's settings.
+    for pooler in platform.target.access.pooled():
+        with closing(log_in(platform.target, pooler, "tenant")) as session:
+            rows(session, f"SET search_path = {TENANT}")
+            assert rows(session, "SHOW search_path") == [(TENANT,)]
 
 
 def stopping_at_last_pod(folder: Path, copy: Path) -> Path:
