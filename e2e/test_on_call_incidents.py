@@ -30,6 +30,7 @@ from e2e.support.platform import (
     wait_healthy,
 )
 from e2e.support.waiting import eventually
+from ha.tests.local_postgres import rows
 
 pytestmark = [pytest.mark.full, pytest.mark.commands]
 
@@ -163,27 +164,25 @@ def test_a_terminated_session_stays_until_a_standby_acknowledges_its_commit(
     name = primary(target).name
     session = held.enter_context(closing(log_in(target, target.access.clients.of(name), "waits")))
     pid, thread = str(session.get_backend_pid()), held.enter_context(ThreadPoolExecutor(1))
-    database = session.info.dbname
+    # Standbys that stay paused elect another primary, so the checks meanwhile use a session that is already open.
+    observer = held.enter_context(closing(log_in(target, target.access.clients.of(name), "observes")))
+    state = (
+        f"SELECT (SELECT wait_event FROM pg_stat_activity WHERE pid = {pid}), "
+        f"EXISTS (SELECT FROM pg_largeobject_metadata WHERE oid = {pid})"
+    )
     with ExitStack() as paused:
         for standby in set(target.facts().members) - {name}:
             signal = "exec", standby, "--container=postgres", "--", "sh", "-c", SIGNAL_WALRECEIVER
             paused.callback(kubectl, *signal, "CONT")
             kubectl(*signal, "STOP")
         commit = thread.submit(session.cursor().execute, f"SELECT lo_create({pid})")
-        stored = f"SELECT count(*) FROM pg_largeobject_metadata WHERE oid = {pid}"
-        waits = f"SELECT wait_event FROM pg_stat_activity WHERE pid = {pid}"
-        eventually(
-            lambda: psql(kubectl, name, waits), lambda seen: seen == ["SyncRep"], within=DEADLINES.served
-        )
-        assert (
-            "its commit waits for a standby" in on_call.run("sessions", "--end", pid, "--yes", code=1).stderr
-        )
-        assert psql(kubectl, name, waits, stored, database=database) == ["SyncRep", "0"]
+        eventually(lambda: rows(observer, state), [("SyncRep", False)].__eq__, within=DEADLINES.served)
+        message = on_call.run("sessions", "--end", pid, "--yes", code=1).stderr
+        assert "its commit waits for a standby" in message
+        assert rows(observer, state) == [("SyncRep", False)]
     commit.exception(DEADLINES.served)
-    eventually(
-        lambda: psql(kubectl, name, waits, stored, database=database), ["1"].__eq__, within=DEADLINES.served
-    )
-    psql(kubectl, name, f"SELECT lo_unlink({pid})", database=database)
+    eventually(lambda: rows(observer, state), [(None, True)].__eq__, within=DEADLINES.served)
+    rows(observer, f"SELECT lo_unlink({pid})")
 
 
 @MULTI_NODE

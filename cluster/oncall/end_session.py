@@ -10,11 +10,14 @@ from cluster.shell import StepFailed
 __all__ = ["refusal", "terminate"]
 
 EXIT_MS = 10_000
+COMMIT_MS = 1000
+"""How long to wait for a commit's acknowledgement. A busy session spends much of its time in such a wait."""
 TERMINATE = """
 DO $$
 DECLARE
   found_now record;
   outcome text;
+  signalled timestamptz;
   is_unprotected bool := NOT pg_is_in_recovery() AND current_setting('shared_preload_libraries') !~ 'kube_flask';
 BEGIN
   SELECT * INTO found_now FROM pg_stat_get_activity({pid}) WHERE backend_start = {started};
@@ -24,13 +27,16 @@ BEGIN
     WHEN {is_shared} AND found_now.xact_start IS DISTINCT FROM {transaction_started} THEN 'reused'
     WHEN is_unprotected AND found_now.state NOT LIKE 'idle%' THEN 'unprotected' END;
   IF outcome IS NULL THEN
-    PERFORM pg_terminate_backend({pid}, {exit_ms});
-    PERFORM pg_stat_clear_snapshot();
-    SELECT * INTO found_now FROM pg_stat_get_activity({pid}) WHERE backend_start = {started};
-    outcome := CASE
-      WHEN found_now.pid IS NULL THEN 'terminated'
-      WHEN found_now.wait_event = 'SyncRep' THEN 'committing'
-      ELSE 'exiting' END;
+    PERFORM pg_terminate_backend({pid});
+    signalled := clock_timestamp();
+    WHILE outcome IS NULL LOOP
+      PERFORM pg_sleep(0.02), pg_stat_clear_snapshot();
+      SELECT * INTO found_now FROM pg_stat_get_activity({pid}) WHERE backend_start = {started};
+      outcome := CASE
+        WHEN found_now.pid IS NULL THEN 'terminated'
+        WHEN found_now.wait_event = 'SyncRep' AND clock_timestamp() > signalled + '{commit_ms} ms' THEN 'committing'
+        WHEN clock_timestamp() > signalled + '{exit_ms} ms' THEN 'exiting' END;
+    END LOOP;
   END IF;
   PERFORM set_config('on_call.outcome', outcome, false);
 END $$;
@@ -69,6 +75,7 @@ def terminate(instance: Instance, session: Session) -> None:
         epoch=int(instance.epoch),
         is_shared=session.origin.via in ("PgBouncer", "pooler"),
         transaction_started=_timestamp(session.transaction_started),
+        commit_ms=COMMIT_MS,
         exit_ms=EXIT_MS,
     )
     name = f"session {session.pid} on {instance.name}"
@@ -78,7 +85,7 @@ def terminate(instance: Instance, session: Session) -> None:
         raise StepFailed(f"it is unknown whether {name} was terminated: {failure}") from failure
     if outcome in NOT_EXITED:
         raise StepFailed(
-            f"{name} was signalled, but has not exited within {EXIT_MS // 1000} s; {NOT_EXITED[outcome]}. "
+            f"{name} was signalled, but has not exited yet; {NOT_EXITED[outcome]}. "
             "Do not use kill -9, which stops the whole instance"
         )
     if outcome != "terminated":

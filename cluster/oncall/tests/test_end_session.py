@@ -128,7 +128,7 @@ def test_without_the_library_a_session_that_may_be_committing_stays(server, conn
 
 @pytest.mark.full
 def test_a_waiting_commit_is_reported_and_exits_after_its_acknowledgement(servers, monkeypatch):
-    monkeypatch.setattr(end_session, "EXIT_MS", 300)
+    monkeypatch.setattr(end_session, "COMMIT_MS", 300)
     with servers.primary() as server, closing(server.connect()) as connection:
         instance, session = shown(server, connection)
         with (
