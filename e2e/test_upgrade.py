@@ -3,7 +3,9 @@
 No write is lost, and the write downtime of an upgrade meets a node drain's limit.
 """
 
+import json
 import shutil
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
@@ -28,7 +30,6 @@ from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import (
     log_in,
-    pgpool_endpoints,
     pod_uids,
     primary,
     query,
@@ -62,9 +63,8 @@ ONE_UPDATED = "postgres has 3 replicas, 3 ready, 1 updated; 3 are wanted."
 NO_POOLER_UPDATED = "pgpool has 2 replicas, 2 ready, 0 updated; 2 are wanted."
 TENANT = "tenant, public"
 LEAKED = "a new client has inherited a search_path"
-DRAIN = load("drain").slowed(0.05)
-LIGHT_DRAIN = DRAIN.model_copy(update={"workloads": DRAIN.workloads | {"pooled": 1.0, "pooled-session": 1.0}})
-"""A drain's clients and limits, with writers at the PgBouncer port too, at one operation per second each.
+LIGHT_DRAIN = load("drain").slowed(0.05)
+"""A drain's clients and limits, at one operation per second each.
 
 The clients share two cores with every starting pod, and during a switchover each attempt logs in to all instances.
 """
@@ -134,6 +134,13 @@ class Platform:
         """Stop all pods, and start those of these manifests on the same volumes and Secrets."""
         stop_pods(self.kubectl)
         self.apply(folder)
+
+    def expose_pgbouncer(self) -> Endpoint:
+        """Return a PgBouncer address that outlives the pooler pods, unlike those of `target.access.pooled()`."""
+        [pgpool] = self.target.access.clients.pgpool
+        port = {"name": "pooled", "port": 6432, "nodePort": pgpool.port + 1}
+        self.kubectl("patch", "service/chaos-pgpool", f"--patch={json.dumps({'spec': {'ports': [port]}})}")
+        return Endpoint(pgpool.host, pgpool.port + 1)
 
     def pods(self) -> set[str]:
         """Return the pod UIDs of all workloads."""
@@ -206,9 +213,10 @@ def test_the_release_is_upgraded(
 ) -> None:
     data, today = platform.data(), manifests_with(platform.settings, *AS_IN_PRODUCTION)
     timelines = [primary(platform.target).timeline]
-    writes = [partial(write_as_tenant, platform.target, pooler) for pooler in platform.target.access.pooled()]
+    write_pooled = partial(write_as_tenant, platform.target, platform.expose_pgbouncer())
     with Writers(platform.target) as tenants, recorded(LIGHT_DRAIN) as live:
-        tenants.start("tenant", writes, 1.0, continue_on_error=True)
+        tenants.start("tenant", [write_pooled] * 2, 1.0, continue_on_error=True)
+        eventually(tenants.stored, bool, within=DEADLINES.service)
         for folder in (today, versions.release, today)[: 3 if back else 1]:
             platform.upgrade(folder)
             live.wait_steady()
@@ -216,6 +224,11 @@ def test_the_release_is_upgraded(
             timelines.append(primary(platform.target).timeline)
         assert [one for one in tenants.failed() if LEAKED in one.error] == []
         assert tenants.lost() == set()
+        acknowledged = sorted(one.ended for one in tenants.attempts() if not one.error)
+        gap_s = max(later - earlier for earlier, later in pairwise([*acknowledged, time.monotonic()]))
+        measured("write_gap.pooled", round(gap_s, 3))
+        measured("acknowledged.pooled", len(acknowledged))
+        assert gap_s < DEADLINES.promoted
     # Each promotion starts a new timeline.
     switchovers = [after - before for before, after in pairwise(timelines)]
     measured("switchovers", switchovers)
@@ -297,7 +310,7 @@ def test_an_older_releases_volumes_and_secrets_still_open(platform: Platform, ve
     target, kubectl = platform.target, platform.kubectl
     data, passwords = platform.data(), kubectl.secret("kube-flask")
     with Writers(target) as writers:
-        writers.logins(pgpool_endpoints(target))
+        writers.logins(target.access.clients.pgpool)
         eventually(writers.stored, bool, within=DEADLINES.service)
         platform.restart(versions.today)
         switch_over(target, kubectl)
