@@ -3,7 +3,6 @@
 No write is lost, and the write downtime of an upgrade meets a node drain's limit.
 """
 
-import json
 import shutil
 import time
 from collections.abc import Iterator
@@ -28,6 +27,7 @@ from cluster.shell import Shell, StepFailed
 from e2e.clients.declared import names
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
+from e2e.support.node_ports import READY_PGBOUNCERS_PORT, expose
 from e2e.support.platform import (
     log_in,
     pod_uids,
@@ -135,13 +135,6 @@ class Platform:
         stop_pods(self.kubectl)
         self.apply(folder)
 
-    def expose_pgbouncer(self) -> Endpoint:
-        """Return a PgBouncer address that outlives the pooler pods, unlike those of `target.access.pooled()`."""
-        [pgpool] = self.target.access.clients.pgpool
-        port = {"name": "pooled", "port": 6432, "nodePort": pgpool.port + 1}
-        self.kubectl("patch", "service/chaos-pgpool", f"--patch={json.dumps({'spec': {'ports': [port]}})}")
-        return Endpoint(pgpool.host, pgpool.port + 1)
-
     def pods(self) -> set[str]:
         """Return the pod UIDs of all workloads."""
         return pod_uids(self.target, *(name for _, name in WORKLOADS))
@@ -192,6 +185,14 @@ def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Ver
             ) from error
 
 
+@pytest.fixture
+def pgbouncers(platform: Platform, versions: Versions) -> Iterator[Endpoint]:
+    """Yield a PgBouncer address that outlives the pooler pods, unlike those of `target.access.pooled()`."""
+    expose(platform.kubectl, "pgpool-rw", "6432", "e2e-pgbouncers", READY_PGBOUNCERS_PORT)
+    yield Endpoint(platform.target.access.clients.pgpool[0].host, READY_PGBOUNCERS_PORT)
+    platform.kubectl("delete", "service", "e2e-pgbouncers")
+
+
 def write_as_tenant(target: KindTarget, pooler: Endpoint, row: str) -> None:
     """Write a row as a new PgBouncer client that sets its search_path, and must not have inherited another's."""
     with closing(log_in(target, pooler, "tenant")) as session:
@@ -209,11 +210,17 @@ def write_as_tenant(target: KindTarget, pooler: Endpoint, row: str) -> None:
     indirect=["versions"],
 )
 def test_the_release_is_upgraded(
-    platform: Platform, versions: Versions, recorded: Recorded, measured: Measured, *, back: bool
+    platform: Platform,
+    versions: Versions,
+    pgbouncers: Endpoint,
+    recorded: Recorded,
+    measured: Measured,
+    *,
+    back: bool,
 ) -> None:
     data, today = platform.data(), manifests_with(platform.settings, *AS_IN_PRODUCTION)
     timelines = [primary(platform.target).timeline]
-    write_pooled = partial(write_as_tenant, platform.target, platform.expose_pgbouncer())
+    write_pooled = partial(write_as_tenant, platform.target, pgbouncers)
     with Writers(platform.target) as tenants, recorded(LIGHT_DRAIN) as live:
         tenants.start("tenant", [write_pooled] * 2, 1.0, continue_on_error=True)
         eventually(tenants.stored, bool, within=DEADLINES.service)
