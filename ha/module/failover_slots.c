@@ -1,5 +1,6 @@
 /*
- * On a primary, give every permanent logical slot the flag `failover`, whatever its consumer asked for.
+ * On a primary, give every logical slot the flag `failover`, whatever its consumer asked for. A temporary one is never
+ * copied, but its consumer must not receive a change that a failover removes either.
  *
  * PostgreSQL sends a change through such a slot only once the standbys in synchronized_standby_slots have it. It has no
  * hook for creating or altering a slot, so all slots are checked at two points:
@@ -23,7 +24,7 @@ static PQcommMethods methods;
 static bool
 lacks_flag(const ReplicationSlot *slot)
 {
-	return slot->in_use && !slot->data.failover && SlotIsLogical(slot) && slot->data.persistency != RS_TEMPORARY &&
+	return slot->in_use && !slot->data.failover && SlotIsLogical(slot) &&
 		strncmp(NameStr(slot->data.name), MOVE_SLOTS, strlen(MOVE_SLOTS)) != 0;
 }
 
