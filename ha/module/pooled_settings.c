@@ -327,20 +327,23 @@ take_saved_settings(VariableSetStmt *statement, const char *query)
 
 /*
  * Refuse what could not be set again on another connection: temp_buffers, which is fixed after a temporary table's first
- * use, and what a SECURITY DEFINER function has set for a caller without that right.
+ * use, and what needs the rights of a SECURITY DEFINER function or of a SET ROLE.
  */
 static void
 refuse_unless_settable(Parameter *parameter)
 {
 	const char *name = parameter->name;
+	/* The settings are restored before a SET ROLE, but with the role that ALTER ROLE ... SET role has chosen. */
+	bool has_set_role = find_option("role", false, false, ERROR)->source == PGC_S_SESSION;
+	Oid role = has_set_role ? GetSessionUserId() : GetOuterUserId();
 
 	if (strcmp(name, "temp_buffers") == 0)
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("temp_buffers" ONE_TRANSACTION USE_5432));
-	if (parameter->context == PGC_USERSET || pg_parameter_aclcheck(name, GetSessionUserId(), ACL_SET) == ACLCHECK_OK)
+	if (parameter->context == PGC_USERSET || pg_parameter_aclcheck(name, role, ACL_SET) == ACLCHECK_OK)
 		return;
 	if (strcmp(pstrdup(GetConfigOption(name, false, false)), GetConfigOptionResetString(name)) != 0)
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				errmsg("a privileged function's SET of \"%s\"" ONE_TRANSACTION USE_5432, name),
+				errmsg("a SET of \"%s\" with another role's rights" ONE_TRANSACTION USE_5432, name),
 				errhint("SET LOCAL works at both ports."));
 	SetConfigOption(name, nullptr, PGC_SUSET, PGC_S_SESSION);
 }

@@ -221,6 +221,17 @@ def test_a_privileged_setting(ports):
     assert (value(other, "SHOW log_statement"), value(mine, "SHOW log_statement")) == ("none", "ddl")
 
 
+def test_a_setting_that_needs_the_rights_of_the_logins_default_role(ports):
+    ports.server.query("GRANT postgres TO shop WITH INHERIT FALSE; ALTER ROLE shop SET role = postgres")
+    try:
+        mine = ports.pooled()
+        rows(mine, "SET deadlock_timeout = '7s'")
+        assert value(ports.pooled(), "SHOW deadlock_timeout") == "1s"
+        assert value(mine, "SHOW deadlock_timeout") == "7s"
+    finally:
+        ports.server.query("ALTER ROLE shop RESET role; REVOKE postgres FROM shop")
+
+
 def test_what_a_login_trigger_sets_reaches_every_client(ports):
     body = "BEGIN PERFORM set_config('app.login', session_user, false); END"
     function = f"CREATE FUNCTION at_login() RETURNS event_trigger LANGUAGE plpgsql AS $${body}$$"
