@@ -11,8 +11,10 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from itertools import cycle
+from itertools import cycle, islice
+from subprocess import DEVNULL, PIPE
 
 from chaos.checkers.history_index import STATUS_OBSERVED
 from chaos.checkers.status import NOTICED_S, is_sql_client
@@ -27,7 +29,11 @@ POLL_S = 0.5
 """Interval between polls of the clients' counts."""
 PAUSE_S = 3.0
 """The time between an answer and the next request."""
-TIMEOUT_S = 15.0
+SLOW_S = 15.0
+"""The next instance is queried after this time without an answer. The slow command goes on, and its answer counts.
+
+On a full CPU, a pod with a small CPU request can need longer than this for the command. A repetition would too.
+"""
 
 
 class StatusObserver:
@@ -51,15 +57,20 @@ class StatusObserver:
         for member in self._members:
             self._locate(member)
         turns, due = cycle(self._members), 0.0
-        while not stop.wait(POLL_S):
-            if self._longest_outage(self._load.counts()) < NOTICED_S or time.monotonic() < due:
-                continue
-            for _ in self._members:
-                status = self._request(next(turns))
-                history.append(status)
-                if not status.error or stop.is_set():
-                    break
-            due = time.monotonic() + PAUSE_S
+        requests: dict[str, Future[bool]] = {}
+        with ThreadPoolExecutor(len(self._members)) as threads:
+            while not stop.wait(POLL_S):
+                if self._longest_outage(self._load.counts()) < NOTICED_S or time.monotonic() < due:
+                    continue
+                for member in islice(turns, len(self._members)):
+                    if member not in requests or requests[member].done():
+                        requests[member] = threads.submit(self._record, member, history, stop)
+                        with suppress(TimeoutError):
+                            if requests[member].result(SLOW_S):
+                                break
+                    if stop.is_set():
+                        break
+                due = time.monotonic() + PAUSE_S
 
     def _longest_outage(self, counts: Mapping[str, int]) -> float:
         """Note the workloads' counts, and return the longest time for which one has failed."""
@@ -75,27 +86,36 @@ class StatusObserver:
         with suppress(TargetError):
             self._places[member] = self._container(member)
 
-    def _request(self, member: str) -> Status:
+    def _record(self, member: str, history: History, stop: threading.Event) -> bool:
+        """Request one instance's status, record the result, and return whether it has a verdict."""
+        status = self._request(member, stop)
+        history.append(status)
+        return not status.error
+
+    def _request(self, member: str, stop: threading.Event) -> Status:
         self._locate(member)
         at = time.monotonic()
         if member not in self._places:
             return Status(member, at, 0.0, error="its container was not found")
         command = self._places[member](["sh", "-c", STATUS])
-        try:
-            done = subprocess.run(
-                command,
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                text=True,
-                timeout=TIMEOUT_S,
-                check=False,
-            )
-        except subprocess.TimeoutExpired:
-            return Status(member, at, time.monotonic() - at, error=f"no answer within {TIMEOUT_S:g} s")
+        output = _output_of(command, lambda: stop.is_set() and time.monotonic() - at > SLOW_S)
         took = time.monotonic() - at
+        if output is None:
+            return Status(member, at, took, error=f"no answer within {took:.0f} s")
+        stdout, stderr = output
         try:
-            report = json.loads(done.stdout)
+            report = json.loads(stdout)
             return Status(member, at, took, report["healthy"], tuple(report["why"]))
         except (ValueError, KeyError, TypeError):
-            printed = " ".join((done.stderr or done.stdout).split())[-200:]
+            printed = " ".join((stderr or stdout).split())[-200:]
             return Status(member, at, took, error=printed or "no output")
+
+
+def _output_of(command: Sequence[str], must_give_up: Callable[[], bool]) -> tuple[str, str] | None:
+    """Return a command's stdout and stderr. Kill it and return None once `must_give_up` is true."""
+    with subprocess.Popen(command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, text=True) as process:
+        while not must_give_up():
+            with suppress(subprocess.TimeoutExpired):
+                return process.communicate(timeout=POLL_S)
+        process.kill()
+    return None

@@ -107,10 +107,22 @@ def test_the_next_pod_is_asked_at_once_if_one_gives_no_verdict(pods, observed, m
     assert [(one.pod, one.error) for one in found] == [("a", "no such container"), ("b", "[]"), ("c", "")]
 
 
-def test_a_command_that_hangs_is_given_up(pods, observed, monkeypatch):
-    monkeypatch.setattr(status, "TIMEOUT_S", 0.05)
-    first = observed(pods(a="exec sleep 1"), Clients("pgpool"), has(1)).statuses[0]
-    assert (first.healthy, first.error) == (False, "no answer within 0.05 s")
+def test_a_command_that_hangs_delays_no_other_pod_and_is_killed_at_the_end(pods, observed, monkeypatch):
+    monkeypatch.setattr(status, "SLOW_S", 0.05)
+    found = observed(pods(a="exec sleep 100", b=UNHEALTHY), Clients("pgpool"), has(3)).statuses
+    [hung] = [one for one in found if one.pod == "a"]
+    assert hung.error.startswith("no answer within")
+
+
+def test_a_slow_answer_is_recorded(pods, observed, monkeypatch, tmp_path):
+    monkeypatch.setattr(status, "SLOW_S", 0.05)
+    # `a` answers only after `b` was queried, which happens once `a` counts as slow.
+    slow = f"until [ -e {tmp_path}/queried ]; do sleep 0.01; done; {UNHEALTHY}"
+    some = pods(a=slow, b=f"touch {tmp_path}/queried")
+    history = observed(some, Clients("pgpool"), lambda seen: any(one.pod == "a" for one in seen.statuses))
+    first = next(one for one in history.statuses if one.pod == "a")
+    assert (first.why, first.error) == (("no instance is primary",), "")
+    assert first.took > status.SLOW_S
 
 
 def test_known_containers_are_used_while_the_api_server_is_down(pods, observed):
