@@ -11,9 +11,9 @@ from dataclasses import replace
 from ha.base.settings import Member
 from ha.failover.election_timing import is_being_promoted
 from ha.postgres.monitoring.status import NodeStatus
-from ha.quorum.record import Position, Quorum, Record
+from ha.quorum.record import Position, Quorum, Record, Term
 from ha.quorum.sizes import proposed
-from ha.quorum.timeline import position
+from ha.quorum.timeline import comparable, position
 
 __all__ = ["rank"]
 
@@ -31,7 +31,7 @@ def rank(quorum: Quorum, me: NodeStatus, others: Sequence[NodeStatus]) -> int:
         me,
         *(one for one in others if one.in_recovery and one.has_complete_data and _is_voting(quorum, one)),
     ]
-    ends = {one.name: _wal_end(one) for one in voters}
+    ends = comparable({one.name: _wal_of(one) for one in voters})
     # The status of a standby that still streams is behind the times. Otherwise each of two would rank itself first.
     ends |= {one.name: max(ends[one.name], ends[me.name]) for one in voters if one.streaming}
 
@@ -58,10 +58,11 @@ def _has_won(one: NodeStatus, me: NodeStatus) -> bool:
     return is_being_promoted(one) and one.vote_record.leading > me.vote_record.floor
 
 
-def _wal_end(one: NodeStatus) -> Position:
-    """Return where a standby's WAL ends. Unlike the replay LSN, that is final as soon as streaming has ended."""
-    assert isinstance(one.vote_record, Record)
-    return Position(position(one.vote_record, one.lsn).epoch, max(one.lsn, one.received))
+def _wal_of(one: NodeStatus) -> tuple[Position, tuple[Term, ...]]:
+    """Return where a standby's WAL ends, and its history. Unlike the replay LSN, that end is final without a stream."""
+    record = one.vote_record
+    assert isinstance(record, Record)
+    return Position(position(record, one.lsn).epoch, max(one.lsn, one.received)), record.history
 
 
 def _lags(one: NodeStatus) -> bool:

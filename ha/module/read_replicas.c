@@ -76,7 +76,7 @@ is_acknowledged(XLogRecPtr lsn)
 	if (RecoveryInProgress())
 		return false;
 
-	/* An election can still discard an earlier primary's WAL, until the standbys also have a record of this primary. */
+	/* An agent of release 0.16 can win without an earlier primary's WAL, until the standbys have a record of this one. */
 	if (!own_wal)
 		own_wal = GetFlushRecPtr(nullptr);
 	lsn = Max(lsn, own_wal);

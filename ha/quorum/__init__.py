@@ -32,6 +32,11 @@ Proof. Let N be the number of voting instances, and k the number of standbys tha
   unacknowledged branch above a short acknowledged one. Timeline numbers would not help either: two standbys that are
   promoted from the same parent choose the same number.
 
+  The proof does not need the write to be of epoch e itself: it holds for all WAL that k standbys have flushed while
+  they followed the primary of e. That makes a row safe once a standby of three shows it (I6). For such WAL, X may still
+  have a position in an older epoch d, and the winner one in an epoch between d and e that the history of e lacks. X's
+  vote carries that history, so the WAL of the skipped epoch does not count. By induction, none of it was acknowledged.
+
   The same argument excludes split brain (I1). If the old primary of e got k acknowledgements after f was promoted,
   that write would be on k+1 instances and missing from f, which was just shown to be impossible.
 
@@ -42,7 +47,7 @@ The function that implements each rule:
 
   1 record.Store, recovery.rebuilt_record    9 candidacy.close, epoch_state
   2 record.Epoch.above                      10 follow_or_elect.release
-  3 record.Position, timeline.position      11 follow_or_elect.follow
+  3 timeline.position, comparable           11 follow_or_elect.follow
   4 vote.answer                             12 timeline.rejoin_method
   5 6 vote.consider                         13 recovery.restart
   7 candidacy.count                         14 follow_or_elect.may_take_over

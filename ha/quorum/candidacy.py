@@ -14,7 +14,7 @@ from enum import Enum
 
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes, Term
 from ha.quorum.sizes import merged, proposed, sizes_that_count
-from ha.quorum.timeline import written
+from ha.quorum.timeline import comparable, written
 from ha.quorum.vote import Act, Answer, Bound, Facts, Granted, Refused, Silent, answer
 
 __all__ = [
@@ -134,14 +134,16 @@ def count(
 def _count_under(quorum: Quorum, own: Granted, answers: Mapping[int, Answer], forced: int | None) -> Verdict:
     """Count the votes for one cluster size (rule 7). Ordinals at or above that size have no vote."""
     epoch, answers = own.epoch, {o: a for o, a in answers.items() if o < quorum.members}
-    given = [a for a in answers.values() if isinstance(a, Granted) and a.epoch == epoch]
-    ahead = [a.position for a in given if a.position > own.position]
+    given = {o: a for o, a in answers.items() if isinstance(a, Granted) and a.epoch == epoch}
+    ends = comparable({o: (a.position, a.history) for o, a in {**given, quorum.ordinal: own}.items()})
+    own_end = ends[quorum.ordinal]
+    ahead = [end for end in ends.values() if end > own_end]
     votes = len(given) - len(ahead) + (quorum.ordinal < quorum.members)
     needed = quorum.needed if forced is None else forced
     if ahead and (votes < needed or forced is not None):
         undecided = sum(isinstance(a, Silent) and a.heard for a in answers.values())
         lost = forced is not None or votes + undecided < needed
-        return Verdict(False, f"a voter is ahead: {max(ahead)} against {own.position}", lost, behind=True)
+        return Verdict(False, f"a voter is ahead: {max(ahead)} against {own_end}", lost, behind=True)
     by = "" if forced is None else " (forced by `ha unlock`)"
     verdict = (
         f"{votes} of {quorum.members} voted for epoch {epoch} and are not ahead, {needed} are needed{by}"

@@ -25,6 +25,7 @@ __all__ = [
     "Sizes",
     "Store",
     "Term",
+    "history_from_json",
     "memory_from_json",
     "memory_to_json",
     "sizes_from_json",
@@ -104,6 +105,11 @@ class Term(NamedTuple):
     epoch: Epoch
     after: int
     timeline: int = 0
+
+
+def history_from_json(raw: Iterable[Any]) -> tuple[Term, ...]:
+    """Parse a list of terms. Raises TypeError and ValueError."""
+    return tuple(Term(Epoch(_integer(epoch)), _integer(after), _integer(tl)) for epoch, after, tl in raw)
 
 
 Sizes = tuple[tuple[int, Epoch], ...]
@@ -204,9 +210,7 @@ class Record:
                 asking=None if raw["asking"] is None else _epoch(raw, "asking"),
                 closed=_epoch(raw, "closed"),
                 leading=_epoch(raw, "leading"),
-                history=tuple(
-                    Term(Epoch(_integer(e)), _integer(after), _integer(tl)) for e, after, tl in raw["reigns"]
-                ),
+                history=history_from_json(raw["reigns"]),
                 # Records from releases without `ha unlock` lack this key.
                 forced=_epoch(raw, "forced") if "forced" in raw else NEVER,
                 lineage=str(raw.get("lineage", "")),

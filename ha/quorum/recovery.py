@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes
+from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Position, Quorum, Record, Sizes
 from ha.quorum.sizes import (
     MIN_CLUSTER_SIZE,
     is_majority,
@@ -20,6 +20,7 @@ from ha.quorum.sizes import (
     sizes_of,
     sizes_that_count,
 )
+from ha.quorum.timeline import comparable
 from ha.quorum.vote import Act, Bound, Peer
 
 __all__ = ["Unlock", "WillElect", "all_back", "may_unlock", "rebuilt_record", "restart", "without_promises"]
@@ -150,12 +151,20 @@ def may_unlock(
         return why
     # Do not point the operator to an instance that cannot be a candidate, however much WAL it has.
     able = [peer for peer in heard if _proposed_by(quorum, peer, sizes) is not None]
-    best = max((me, *able), key=lambda peer: peer.position)
-    if best.position > me.position:
-        return f"ordinal {best.ordinal} has more WAL ({best.position} against {me.position}); choose that one"
-    kept = sorted(peer.ordinal for peer in heard if peer.position <= me.position)
+    ends = _comparable_ends((me, *heard))
+    best, own_end = max((peer.ordinal for peer in (me, *able)), key=ends.__getitem__), ends[me.ordinal]
+    if ends[best] > own_end:
+        return f"ordinal {best} has more WAL ({ends[best]} against {own_end}); choose that one"
+    kept = sorted(peer.ordinal for peer in heard if ends[peer.ordinal] <= own_end)
     absent = tuple(o for o in range(quorum.members) if o not in kept)
     return Unlock(tuple(o for o in kept if o < own), absent, grown_to)
+
+
+def _comparable_ends(peers: Sequence[Peer]) -> dict[int, Position]:
+    """Return the positions that an election among these instances would compare, by ordinal."""
+    return comparable(
+        {p.ordinal: (p.position, p.vote_record.history) for p in peers if isinstance(p.vote_record, Record)}
+    )
 
 
 def _has_lost_only_voter(me: Peer, peers: Sequence[Peer], sizes: Sizes) -> bool:
@@ -203,14 +212,15 @@ def _why_wait(quorum: Quorum, numbers: Sequence[int], heard: Sequence[Peer]) -> 
 
 def _why_no_winner(quorum: Quorum, numbers: Sequence[int], voters: Sequence[Peer]) -> str | None:
     """Return why a majority elects no primary: only instances that cannot be promoted have enough WAL to win."""
+    ends = _comparable_ends(voters)
     for candidate in (peer for peer in voters if not peer.why_unfit):
-        votes = {peer.ordinal for peer in voters if peer.position <= candidate.position}
+        votes = {ordinal for ordinal, end in ends.items() if end <= ends[candidate.ordinal]}
         if not candidate.replayed or is_majority(quorum, numbers, votes):
             return None
     unfit = [peer for peer in voters if peer.why_unfit]
     if not unfit:
         return None
-    best = max(unfit, key=lambda peer: peer.position)
+    best = max(unfit, key=lambda peer: ends[peer.ordinal])
     return (
         f"ordinal {best.ordinal} has the most WAL, but {best.why_unfit}. The other standbys try to fetch that WAL; if "
         f"no primary appears, fix the cause, or give up the writes that only it has (--without ordinal {best.ordinal})"

@@ -9,15 +9,17 @@ The epoch's row is the row that a new primary first writes to `kube_flask.epochs
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from enum import Enum
+from itertools import pairwise
 
 from ha.quorum.record import NEVER, Epoch, Position, Quorum, Record, Term
 
 __all__ = [
     "LSN_ONLY",
     "RejoinMethod",
+    "comparable",
     "continues",
     "extends_history",
     "fork_point",
@@ -53,6 +55,25 @@ def position(record: Record, lsn: int) -> Position:
     """Return the position of an instance that has flushed up to `lsn`."""
     own = written(record.history, lsn)
     return Position(own[-1].epoch if own else NEVER, lsn)
+
+
+def comparable[K](instances: Mapping[K, tuple[Position, Sequence[Term]]]) -> dict[K, Position]:
+    """Return the positions by which these instances are ranked, given each one's position and history (rule 3).
+
+    WAL does not count from the first epoch that the newest of these histories lacks. A later primary was elected
+    without that WAL, so none of it was acknowledged. If it counted, it would outrank the rows that a standby has
+    received from that later primary and shown to clients, until the standby has a record of the later epoch itself.
+    """
+    histories = [history for _, history in instances.values() if history]
+    newest = {term.epoch for term in max(histories, key=lambda history: history[-1].epoch, default=())}
+
+    def without_skipped_epochs(end: Position, history: Sequence[Term]) -> Position:
+        for previous, term in pairwise(written(history, end.lsn)):
+            if term.epoch not in newest:
+                return Position(previous.epoch, term.after)
+        return end
+
+    return {key: without_skipped_epochs(*instance) for key, instance in instances.items()}
 
 
 def noted_timeline(record: Record, timeline: int) -> Record:

@@ -21,6 +21,8 @@ from ha.quorum.record import (
     Quorum,
     Record,
     Sizes,
+    Term,
+    history_from_json,
     sizes_from_json,
     sizes_to_json,
 )
@@ -142,12 +144,14 @@ class Bound:
 class Granted:
     """A vote. The voter receives no WAL from an older primary while this election is open, so its position is fixed.
 
-    size: the cluster size that the voter recorded for this epoch; 0 from an agent of an older release.
+    size: the cluster size that the voter recorded for this epoch; 0 from an agent of an older release. history: the
+    voter's, also the terms of which it has no WAL yet. An agent of release 0.16 sends none, so its whole WAL counts.
     """
 
     epoch: Epoch
     position: Position
     size: int = 0
+    history: tuple[Term, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -248,7 +252,7 @@ def answer(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
         return Silent("this instance is still stopping as primary, or still has a walreceiver")
     if not facts.has_complete_data or facts.wal_end is None:
         return Silent("the end of the local WAL is not known yet")
-    return Granted(epoch, position(record, facts.wal_end), newest(record))
+    return Granted(epoch, position(record, facts.wal_end), newest(record), record.history)
 
 
 def describe_answer(given: Answer) -> str:
@@ -277,8 +281,9 @@ def request_from_json(raw: Any) -> Request:
 def answer_to_json(answer: Answer) -> dict[str, Any]:
     """Return the response body of POST /vote."""
     match answer:
-        case Granted(epoch, position, size):
-            return {"granted": epoch, "position": list(position), **({"size": size} if size else {})}
+        case Granted(epoch, position, size, history):
+            vote = {"granted": epoch, "position": list(position), "history": [list(term) for term in history]}
+            return {**vote, **({"size": size} if size else {})}
         case Refused(why, seen, taken, sizes):
             return {"refused": why, "seen": seen, "taken": taken, **sizes_to_json(sizes)}
         case Silent(why):
@@ -291,7 +296,10 @@ def answer_from_json(raw: Any) -> Answer:
         if "granted" in raw:
             epoch, lsn = raw["position"]
             return Granted(
-                _epoch(raw["granted"]), Position(_epoch(epoch), _epoch(lsn)), int(_epoch(raw.get("size", 0)))
+                _epoch(raw["granted"]),
+                Position(_epoch(epoch), _epoch(lsn)),
+                int(_epoch(raw.get("size", 0))),
+                history_from_json(raw.get("history", ())),
             )
         if "refused" in raw:
             return Refused(

@@ -7,6 +7,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
@@ -128,12 +129,12 @@ def test_a_primary_with_acknowledging_standbys_refuses_to_vote(primary: World, c
 def test_a_standby_votes_with_its_position_and_briefly_refuses_other_candidates(standby: World) -> None:
     standby.others.say["postgres-0"] = NodeStatus("postgres-0", "standby", vote_record=STANDING)
     vote_handler = standby.instance.vote_handler
-    assert vote_handler.vote(Request(SIX)) == Granted(SIX, Position(FIVE, 100))
+    assert vote_handler.vote(Request(SIX)) == Granted(SIX, Position(FIVE, 100), history=ANY)
     assert vote_handler.vote(Request(Epoch(8))) == Refused(
         "this instance has just voted for epoch 6", SIX, taken=True
     )
     standby.sleep(ELECTING_S)
-    assert vote_handler.vote(Request(Epoch(8))) == Granted(Epoch(8), Position(FIVE, 100))
+    assert vote_handler.vote(Request(Epoch(8))) == Granted(Epoch(8), Position(FIVE, 100), history=ANY)
 
 
 def test_no_peer_is_queried_while_the_vote_lock_is_held(

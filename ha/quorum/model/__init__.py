@@ -26,6 +26,7 @@ The model simplifies the following, without hiding any failure:
   been refused first.
 
 Not modelled: disks that lose fsynced data, two agents on one volume (a file lock prevents it), synchronous_commit=off,
-what standbys show to readers (I6), cascading standbys, agents of older releases, lost records on more than one
-instance, and an unreachable non-voting instance that stays a candidate while its voter is recloned.
+what standbys of five and former primaries show to readers (I6), cascading standbys, agents of older releases, lost
+records on more than one instance, and an unreachable non-voting instance that stays a candidate while its voter is
+recloned.
 """

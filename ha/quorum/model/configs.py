@@ -16,6 +16,27 @@ __all__ = ["DEEP", "UNIT", "WEAK", "same_bounds"]
 
 ALL = (0, 1, 2)
 
+
+def _elected(ordinal: int, epoch: int, *voters: int) -> tuple[Label, ...]:
+    """Return the scripted steps of one election, for `Config.prefix`."""
+    return (
+        ("start_election", ordinal, epoch),
+        *(("grant", one, epoch) for one in voters),
+        ("lead", ordinal, epoch),
+    )
+
+
+SKIPPED = Config(
+    "3 instances, readers, an election after a skipped epoch",
+    3,
+    1,
+    Budget(elections=3, writes=1),
+    ALL,
+    prefix=(("write", 0, 0), *_elected(1, 1, 2), *_elected(0, 15, 2)),
+    readers=True,
+)
+"""The first primary is elected again with a write that no standby has, and without the WAL of the second primary."""
+
 UNIT: tuple[Config, ...] = (
     Config("3 instances, an election, a write, a crash", 3, 1, Budget(1, 1, 1), ALL),
     Config("3 instances, two elections", 3, 1, Budget(elections=2), ALL),
@@ -27,6 +48,7 @@ UNIT: tuple[Config, ...] = (
     Config("5 instances, k=1, an election, a write", 5, 1, Budget(1, 1), (1,)),
     Config("3 instances, slow replay, an election, a write", 3, 1, Budget(1, 1), ALL, slow_replay=True),
     Config("3 instances, fetched WAL, an election, a write", 3, 1, Budget(1, 1), ALL, fetches=True),
+    SKIPPED,
     *resize_configs.UNIT,
 )
 
@@ -65,14 +87,24 @@ DEEP: tuple[Config, ...] = (
     Config("3 instances, two lost volumes, an election, a write", 3, 1, Budget(1, 1, 0, 2), ALL),
     Config("5 instances, k=2, two lost volumes, an election, a write", 5, 2, Budget(1, 1, 0, 2), (1,)),
     Config("5 instances, k=2, two lost volumes, two elections", 5, 2, Budget(2, 0, 0, 2), (1,)),
+    replace(SKIPPED, name="3 instances, readers, a skipped epoch, two elections", budget=Budget(4, 1)),
+    replace(
+        SKIPPED,
+        name="3 instances, readers, a skipped epoch, a crash, a lost volume",
+        budget=Budget(3, 2, 1, 1),
+    ),
+    Config("3 instances, readers, three elections, a write", 3, 1, Budget(3, 1), ALL, readers=True),
+    Config(
+        "5 instances, k=2, readers, a skipped epoch",
+        5,
+        2,
+        Budget(elections=3, writes=1),
+        (0, 1),
+        prefix=(("write", 0, 0), *_elected(1, 1, 2, 3), *_elected(0, 15, 2, 3)),
+        readers=True,
+    ),
     *resize_configs.DEEP,
 )
-
-
-def _elected(ordinal: int, epoch: int, voter: int) -> tuple[Label, ...]:
-    """Return the scripted steps of one election, for `Config.prefix`."""
-    return ("start_election", ordinal, epoch), ("grant", voter, epoch), ("lead", ordinal, epoch)
-
 
 ONE = Config("an election, a write", 3, 1, Budget(elections=1, writes=1), (1, 2))
 CRASH = Config("an election, a write, a crash", 3, 1, Budget(1, 1, 1), (1, 2))
@@ -91,6 +123,7 @@ ONE_IS_AHEAD: tuple[Label, ...] = (("write", 0, 0), ("receive", 4, 0), ("start_e
 OTHERS: Mapping[str, Config] = {
     "LSNs alone are compared": Config("two elections, a write", 3, 1, Budget(2, 1), (0, 1)),
     "a position is (timeline, LSN)": AFTER_ONE,
+    "WAL of a skipped epoch counts": SKIPPED,
     "a promise is not durable": CRASH,
     "a voter reports its replayed position": replace(ONE, slow_replay=True),
     "divergence is judged by the replayed position": Config(

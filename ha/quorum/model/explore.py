@@ -183,7 +183,7 @@ def _instance(instance: Instance) -> str:
         parts.append(f"receives from {instance.upstream}")
     if instance.backlog:
         parts.append(f"{instance.backlog} not replayed")
-    parts += [f"voted for {epoch}: {position}" for epoch, position in instance.sent]
+    parts += [f"voted for {epoch}: {vote.position}" for epoch, vote in instance.sent]
     parts.append(f"log {_log(instance.log)}" if instance.has_complete_data else "its data is incomplete")
     return ", ".join(parts)
 

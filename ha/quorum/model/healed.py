@@ -170,7 +170,7 @@ class Healed:
         leader = self._leader()
         assert leader is not None
         for epoch, lsn in state.shared.acked:
-            if len(leader.log) < lsn or leader.log[lsn - 1] != epoch:
+            if not state.shared.is_in(leader.log, epoch, lsn):
                 return f"LSN {lsn} of epoch {epoch} was acknowledged, and is lost in {leader.log}"
         return None
 
@@ -271,7 +271,7 @@ class Healed:
         else:
             self.put(i, steps.lead(self.instances[i], votes, False))
 
-    def _win(self, i: int, forced: int | None = None) -> tuple[tuple[int, Position], ...] | None:
+    def _win(self, i: int, forced: int | None = None) -> tuple[tuple[int, Granted], ...] | None:
         """Return the winning votes, or None. The candidate retries if refusals report cluster sizes that it lacks."""
         steps = self.system.steps[i]
         for _ in range(TRIES):
@@ -282,7 +282,7 @@ class Healed:
             verdict = count(steps.quorum(instance), instance.record, self.facts(i), answers, forced)
             step = next_try(verdict, answers, 0.0)
             if step is Next.LEAD:
-                return tuple((j, a.position) for j, a in answers.items() if isinstance(a, Granted))
+                return tuple((j, a) for j, a in answers.items() if isinstance(a, Granted))
             refusals = [a for a in answers.values() if isinstance(a, Refused)]
             sizes = merged(*(refusal.sizes for refusal in refusals))
             if step is not Next.AGAIN or not sizes:

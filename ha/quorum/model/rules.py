@@ -12,7 +12,7 @@ from ha.quorum.follow_or_elect import NextAction
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes, Term
 from ha.quorum.sizes import sizes_that_count
 from ha.quorum.timeline import RejoinMethod
-from ha.quorum.vote import Act, Answer, Bound, Facts, Refused, Request, Silent
+from ha.quorum.vote import Act, Answer, Bound, Facts, Granted, Refused, Request, Silent
 
 __all__ = [
     "REAL",
@@ -148,6 +148,11 @@ def _replayed_position(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
     return vote.answer(record, replace(facts, flushed=facts.lsn), epoch)
 
 
+def _without_history(record: Memory, facts: Facts, epoch: Epoch) -> Answer:
+    given = vote.answer(record, facts, epoch)
+    return replace(given, history=()) if isinstance(given, Granted) else given
+
+
 def _one_hold(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> Bound | Refused | Silent:
     bound = vote.consider(quorum, record, facts, request)
     if isinstance(bound, Bound):
@@ -263,6 +268,7 @@ def _next_epoch(quorum: Quorum, record: Memory, facts: Facts) -> Epoch | None:
 WEAKENED: Mapping[str, Rules] = {
     "LSNs alone are compared": _compare(lambda history: timeline.LSN_ONLY),
     "a position is (timeline, LSN)": _compare(_by_timeline),
+    "WAL of a skipped epoch counts": Rules(answer=_without_history),
     "a promise is not durable": Rules(restart=_forgets_promise),
     "a hold ends on a timer": Rules(release=_timer),
     "a standby keeps receiving WAL after its vote": Rules(

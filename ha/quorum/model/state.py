@@ -10,8 +10,9 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 from ha.quorum.model.rules import REAL, Rules
-from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Position, Record, Term
+from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Memory, Record, Term
 from ha.quorum.sizes import MIN_CLUSTER_SIZE, newest
+from ha.quorum.vote import Granted
 
 __all__ = [
     "BLANK",
@@ -65,7 +66,7 @@ class Instance:
     primary: bool = False
     upstream: int = NO_EPOCH
     has_complete_data: bool = True
-    sent: tuple[tuple[int, Position], ...] = ()
+    sent: tuple[tuple[int, Granted], ...] = ()
     flushed: tuple[tuple[int, int], ...] = ()
     backlog: int = 0
 
@@ -182,6 +183,12 @@ class Shared:
     torn: int | None = None
     handoffs: tuple[tuple[int, int], ...] = ()
 
+    def is_in(self, log: Log, epoch: int, lsn: int) -> bool:
+        """Return whether `log` has the record that the primary of `epoch` has at this LSN."""
+        # A history is stored at least up to its primary's first record. All later records are that primary's.
+        record = dict(self.histories)[epoch][lsn - 1 : lsn] or (epoch,)
+        return log[lsn - 1 : lsn] == record
+
 
 class State(NamedTuple):
     """One state of the whole cluster."""
@@ -199,7 +206,8 @@ class Config:
     healthy cluster, after which the search begins. outside: the volumes of instances that do not vote initially. gone:
     sets of ordinals without which the rest must still elect a primary. slow_replay: a standby replays a record in a
     separate step, at any time after it has acknowledged the record. fetches: a standby without an upstream may copy WAL
-    from another standby at any time.
+    from another standby at any time. readers: clients read on the standbys, so all WAL that k standbys have received
+    from a primary must last like an acknowledged write, also that of older epochs (I6).
     """
 
     name: str
@@ -214,6 +222,7 @@ class Config:
     gone: tuple[tuple[int, ...], ...] = ()
     slow_replay: bool = False
     fetches: bool = False
+    readers: bool = False
 
     @property
     def volumes(self) -> tuple[Volume, ...]:
@@ -243,7 +252,7 @@ def broken(shared: Shared) -> str | None:
     led = [each for each in shared.histories if each[0] != EARLIER or EARLIER in dict(shared.acked)]
     for epoch, lsn in shared.acked:
         for later, history in led:
-            if later > epoch and (len(history) < lsn or history[lsn - 1] != epoch):
+            if later > epoch and not shared.is_in(history, epoch, lsn):
                 return (
                     f"LSN {lsn} of epoch {epoch} was acknowledged and is not in the history of epoch {later}, "
                     f"which is {list(history)}"

@@ -14,7 +14,7 @@ from ha.quorum.candidacy import EpochState
 from ha.quorum.follow_or_elect import adopt
 from ha.quorum.model.rules import Rules
 from ha.quorum.model.state import BLANK, NO_EPOCH, Instance, Instances
-from ha.quorum.record import NEVER, STRIDE, Epoch, Lost, Position, Quorum, Record, Sizes
+from ha.quorum.record import NEVER, STRIDE, Epoch, Lost, Quorum, Record, Sizes
 from ha.quorum.sizes import sizes_of
 from ha.quorum.timeline import RejoinMethod, noted_timeline, written
 from ha.quorum.vote import Act, Bound, Facts, Granted, Request
@@ -98,16 +98,13 @@ class Steps:
         reply = self.rules.answer(after.record, self.facts(after), Epoch(epoch))
         if not isinstance(reply, Granted):
             return after
-        return replace(after, sent=(*(s for s in after.sent if s[0] != epoch), (epoch, reply.position)))
+        return replace(after, sent=(*(s for s in after.sent if s[0] != epoch), (epoch, reply)))
 
     @cached
-    def lead(self, instance: Instance, votes: tuple[tuple[int, Position], ...], die: bool) -> Instance | None:
+    def lead(self, instance: Instance, votes: tuple[tuple[int, Granted], ...], die: bool) -> Instance | None:
         """Count the votes, record the win and promote. die: crash before the epoch's row is written."""
         facts = self.facts(instance)
-        answers = {
-            ordinal: Granted(Epoch(instance.asks), position, instance.members) for ordinal, position in votes
-        }
-        if not self.rules.count(self.quorum(instance), instance.record, facts, answers).allowed:
+        if not self.rules.count(self.quorum(instance), instance.record, facts, dict(votes)).allowed:
             return None
         bound = self.rules.lead(instance.record, facts, Epoch(instance.asks))
         return self._promote(instance, bound.record, die=die) if isinstance(bound, Bound) else None

@@ -148,7 +148,9 @@ class Tracker:
             if not k:
                 acked[epoch] = len(primary.log)
             # Count only writes by this primary's clients: not its end-of-recovery record, nor WAL of an older epoch.
-            elif len(confirmed) >= k and histories[epoch][confirmed[k - 1] - 1] == epoch:
+            elif len(confirmed) >= k and (
+                self._config.readers or histories[epoch][confirmed[k - 1] - 1] == epoch
+            ):
                 acked[epoch] = max(acked.get(epoch, 0), confirmed[k - 1])
         return acked
 
@@ -263,10 +265,7 @@ class System:
         steps, epoch = self.steps[i], instance.asks
         yield from self._maybe("close", state, i, steps.close(instance), epoch)
         votes = tuple(
-            (j, position)
-            for j, n in enumerate(state.instances)
-            for e, position in n.sent
-            if e == epoch and j != i
+            (j, vote) for j, n in enumerate(state.instances) for e, vote in n.sent if e == epoch and j != i
         )
         yield from self._maybe("lead", state, i, steps.lead(instance, votes, False), epoch)
         if self.config.split and state.shared.budget.crashes:

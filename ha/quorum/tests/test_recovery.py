@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from ha.quorum.candidacy import EpochState, epoch_state
-from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Position, Quorum, Record
+from ha.quorum.record import GENESIS, NEVER, Epoch, Lost, Position, Quorum, Record, Term
 from ha.quorum.recovery import Unlock, all_back, may_unlock, rebuilt_record, restart
 from ha.quorum.vote import Act, Bound, Peer
 
@@ -228,3 +228,10 @@ def test_all_are_back_when_every_other_voting_instance_has_a_record() -> None:
     assert all_back(Quorum(0, 3, 1), [member(1), member(2)])
     assert not all_back(Quorum(0, 3, 1), [member(1)])
     assert not all_back(Quorum(0, 3, 1), [EMPTY, member(2)])
+
+
+def test_unlock_ranks_a_skipped_epoch_as_the_election_does() -> None:
+    skipped = Peer(0, replace(RECORD, history=(Term(0, 0), Term(1, 50))), position=Position(1, 60))
+    follower = Peer(3, replace(RECORD, history=(Term(0, 0), Term(4, 90))), position=Position(0, 70))
+    assert "ordinal 3 has more WAL" in may_unlock(Quorum(0, 5, 2), skipped, [follower])
+    assert may_unlock(Quorum(3, 5, 2), follower, [skipped]) == Unlock((0, 3), (1, 2, 4))

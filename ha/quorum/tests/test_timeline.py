@@ -1,8 +1,9 @@
 import pytest
 
-from ha.quorum.record import NEVER, Epoch, Quorum, Record, Term
+from ha.quorum.record import NEVER, Epoch, Position, Quorum, Record, Term
 from ha.quorum.timeline import (
     RejoinMethod,
+    comparable,
     extends_history,
     fork_point,
     lacks_initial_data,
@@ -20,6 +21,20 @@ def test_the_epoch_of_a_record_is_known_before_the_row_that_names_it() -> None:
     record = Record(history=HISTORY)
     assert position(record, 100) == (0, 100)
     assert position(record, 101) == (7, 101)
+
+
+@pytest.mark.parametrize(
+    ("other", "counted"),
+    [
+        pytest.param([(0, 0), (15, 130)], (0, 100), id="a later primary was elected without epoch 7"),
+        pytest.param([(0, 0), (7, 100), (15, 110)], (7, 120), id="a later primary has only a part of it"),
+        pytest.param([(0, 0), (5, 130)], (7, 120), id="the other history is older"),
+        pytest.param([], (7, 120), id="the other vote has no history"),
+    ],
+)
+def test_wal_of_a_skipped_epoch_does_not_count(other, counted) -> None:
+    theirs = Position(Epoch(0), 105), [Term(*term) for term in other]
+    assert comparable({"a": (Position(Epoch(7), 120), HISTORY), "b": theirs}) == {"a": counted, "b": (0, 105)}
 
 
 @pytest.mark.parametrize(

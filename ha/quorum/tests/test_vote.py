@@ -146,13 +146,13 @@ def test_a_position_that_may_still_change_is_not_reported(facts: Facts) -> None:
 
 def test_the_position_names_the_writer_of_the_last_record() -> None:
     record = bound(STANDBY, STREAMING).record
-    assert answer(record, DETACHED, SIX) == Granted(SIX, Position(Epoch(3), 150))
-    assert answer(record, replace(DETACHED, lsn=100), SIX) == Granted(SIX, Position(Epoch(0), 100))
+    assert answer(record, DETACHED, SIX) == Granted(SIX, Position(Epoch(3), 150), history=record.history)
+    assert answer(record, replace(DETACHED, lsn=100), SIX).position == (0, 100)
 
 
 def test_a_voter_with_a_replay_backlog_reports_its_flushed_position() -> None:
     behind = replace(DETACHED, replayed=False, lsn=90, flushed=150)
-    assert answer(bound(STANDBY, STREAMING).record, behind, SIX) == Granted(SIX, Position(Epoch(3), 150))
+    assert answer(bound(STANDBY, STREAMING).record, behind, SIX).position == (3, 150)
 
 
 def test_a_vote_superseded_by_a_higher_one_is_refused() -> None:
@@ -177,6 +177,7 @@ def test_a_malformed_request_is_rejected(raw: Any) -> None:
     "answer",
     [
         Granted(Epoch(4), Position(Epoch(3), 1 << 40)),
+        Granted(Epoch(4), Position(Epoch(0), 5), 3, GENESIS.history),
         Refused("no", Epoch(7)),
         Refused("no", Epoch(7), taken=True),
         Silent("not yet"),
