@@ -55,9 +55,9 @@ class Budgets:
             return
         pod, at = ready[turn % len(ready)], time.monotonic()
         status = self.kube.evict(pod, dry_run=True)
-        # Do not record an allowed eviction if the pod is no longer Ready, because evicting it is then correct.
-        # Kubernetes marks pods as not Ready 40 s after their node dies, which can happen between the two requests.
-        if status != ALLOWED or len(ready) >= budget.expected or pod in self._ready():
+        # An allowed eviction may be correct if the Ready pods changed meanwhile: this one may have failed, or the
+        # missing one may have become Ready. A busy API server can take seconds for the request.
+        if status != ALLOWED or len(ready) >= budget.expected or self._ready() == ready:
             history.append(Eviction(pod, at, status, dry_run=True, ready=len(ready)))
 
     def _ready(self) -> list[str]:

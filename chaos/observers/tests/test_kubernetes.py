@@ -118,8 +118,10 @@ class Guarded:
         return ALLOWED
 
 
-@pytest.mark.parametrize(("left", "recorded"), [(("a", "b"), ["a"]), (("b",), [])])
-def test_an_allowed_eviction_is_not_recorded_if_the_pod_is_no_longer_ready(
+@pytest.mark.parametrize(
+    ("left", "recorded"), [(("a", "b"), ["a"]), (("b",), []), (("a", "b", "c"), []), (("a", "c"), [])]
+)
+def test_an_allowed_eviction_is_not_recorded_if_the_ready_pods_changed_meanwhile(
     tmp_path: Path, left: tuple[str, ...], recorded: list[str]
 ) -> None:
     stop, path = threading.Event(), tmp_path / "history.jsonl"
