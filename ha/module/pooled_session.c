@@ -6,7 +6,7 @@
  *
  * - Settings go with the client (pooled_settings.c).
  * - What causes an error when it is missed is dropped, and the error gets an explanation: prepared statements, cursors,
- *   temporary tables, currval() and the seed of random().
+ *   temporary tables, currval() and the seed of random(). Temporary replication slots are dropped too.
  * - What a client would not miss is refused: LISTEN, and a commit that leaves an advisory lock or a connection of dblink.
  */
 #include "pooled.h"
@@ -16,6 +16,7 @@
 #include "libpq/libpq.h"
 #include "libpq/protocol.h"
 #include "miscadmin.h"
+#include "replication/slot.h"
 #include "replication/walsender.h"
 #include "storage/lock.h"
 #include "tcop/pquery.h"
@@ -29,6 +30,10 @@ static bool is_pooled;
 static bool has_connect_query_failed;
 /* Whether the client has got an error since the last ReadyForQuery. */
 static bool has_sent_error;
+/* Whether one of these errors has named port 5432. */
+static bool has_refused;
+/* ThereAreNoReadyPortals() overlooks a held cursor whose FETCH has failed. */
+static bool has_declared_held_cursor;
 
 static ProcessUtility_hook_type next_utility_hook;
 static emit_log_hook_type next_log_hook;
@@ -72,7 +77,9 @@ drop_leftovers(void)
 	XactIsoLevel = XACT_READ_COMMITTED;
 	PortalHashTableDeleteAll();
 	close_dblink_connections();
-	if (may_have_temporary_objects())
+	has_declared_held_cursor = false;
+	/* Otherwise the commit checks and drops them. */
+	if (may_have_temporary_objects() && has_refused)
 		drop_temporary_objects();
 	CommitTransactionCommand();
 	MemoryContextSwitchTo(context);
@@ -89,18 +96,28 @@ release_connection(void)
 	PG_exception_stack = nullptr;
 	if (had_lock)
 		LockReleaseSession(USER_LOCKMETHOD);
-	if (may_have_temporary_objects() || may_have_dblink_connections() || !ThereAreNoReadyPortals())
+	if (may_have_temporary_objects() || may_have_dblink_connections() || has_declared_held_cursor ||
+		!ThereAreNoReadyPortals())
 		drop_leftovers();
 	ResetSequenceCaches();
+	ReplicationSlotCleanup(false);
 	drop_statements();
 	drop_seed();
 	report_settings();
 	PG_exception_stack = error_handler;
 	RESUME_INTERRUPTS();
 
-	/* The client has rolled back, and takes the lock for its own. After this error, ReadyForQuery is sent again. */
+	/* The client takes the lock for its own. After this error, ReadyForQuery is sent again. */
 	if (had_lock && !has_sent_error)
 		refuse_advisory_lock();
+}
+
+/* Drivers expect one result for a ROLLBACK, so its error must come in place of its command tag. */
+static bool
+is_rollback_with_lock(char type, const char *body)
+{
+	return type == PqMsg_CommandComplete && strcmp(body, "ROLLBACK") == 0 && !IsTransactionBlock() &&
+		holds_session_advisory_lock();
 }
 
 static int
@@ -114,12 +131,14 @@ send_message(char type, const char *body, size_t length)
 	{
 		if (type == PqMsg_ReadyForQuery && body[0] == 'I')
 			release_connection();
+		else if (is_rollback_with_lock(type, body))
+			refuse_advisory_lock();
 		else if (type == PqMsg_ParseComplete)
 			note_parsed_statement();
 		else if (type == PqMsg_ErrorResponse)
 			has_sent_error = true;
 		if (type == PqMsg_ReadyForQuery)
-			has_sent_error = false;
+			has_sent_error = has_refused = false;
 	}
 	else if (am_walsender && type == PqMsg_ReadyForQuery && !has_reported)
 	{
@@ -163,6 +182,7 @@ examine_error(ErrorData *error)
 
 	if (cause)
 		error->message = psprintf("%s: %s" USE_5432, error->message, cause);
+	has_refused |= error->elevel == ERROR && error->message && strstr(error->message, USE_5432);
 	if (error->elevel == ERROR && !am_walsender && debug_query_string)
 		has_connect_query_failed |= strncmp(debug_query_string, CONNECT_QUERY, strlen(CONNECT_QUERY)) == 0;
 	if (next_log_hook)
@@ -201,6 +221,8 @@ intercept(Node *statement, const char *query, bool is_top_level)
 	check_table_creation(statement);
 	if (IsA(statement, ListenStmt))
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("LISTEN" ONE_TRANSACTION USE_5432));
+	if (IsA(statement, DeclareCursorStmt) && (((DeclareCursorStmt *) statement)->options & CURSOR_OPT_HOLD))
+		has_declared_held_cursor = true;
 	if (IsA(statement, PrepareStmt))
 		note_sql_statement(((PrepareStmt *) statement)->name);
 

@@ -285,7 +285,7 @@ begins_with_login_option(const char *query)
 	{
 		const char *start = psprintf("SET %s=", name);
 
-		if (strncmp(query, start, strlen(start)) == 0)
+		if (strncmp(query, start, strlen(start)) == 0 && query[strlen(query) - 1] == ';')
 			return true;
 	}
 	return false;
@@ -370,17 +370,20 @@ commit_settings(void)
 		text_of(session_parameters());
 }
 
-/* All clients share the prepared statements, which were analyzed with the locale and the options of one of them. */
+/*
+ * All clients share the prepared statements, which were analyzed and planned with the settings of one of them: its role
+ * was checked for the schemas, its locale has read the literals, and immutable functions have read any parameter.
+ */
 static void
-reparse_if_literals_differ(List *parameters)
+reparse_if_settings_differ(List *parameters)
 {
 	static uint64 last_digest;
 	uint64 digest = 0;
 
 	foreach_ptr(Parameter, parameter, parameters)
 	{
-		if (parameter->group == CLIENT_CONN_LOCALE || parameter->group == COMPAT_OPTIONS_PREVIOUS ||
-			parameter->group == COMPAT_OPTIONS_OTHER)
+		/* Many applications give each of their processes another name. */
+		if (strcmp(parameter->name, "application_name") != 0)
 		{
 			const char *entry = entry_of(parameter, '+');
 
@@ -406,7 +409,7 @@ report_settings(void)
 	List *parameters = session_parameters();
 	const char *rest = text_of(parameters);
 
-	reparse_if_literals_differ(parameters);
+	reparse_if_settings_differ(parameters);
 	if (!initial_text)
 	{
 		initial_text = MemoryContextStrdup(TopMemoryContext, rest);

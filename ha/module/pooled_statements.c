@@ -119,7 +119,7 @@ invalidate_literals(bool only_clock)
 	}
 }
 
-/* These two also run for SET LOCAL, and at its end. */
+/* These also run for SET LOCAL, and at its end. */
 static void
 assign_timezone(const char *value, void *extra)
 {
@@ -131,6 +131,12 @@ static void
 assign_datestyle(const char *value, void *extra)
 {
 	next_datestyle_hook(value, extra);
+	invalidate_literals(false);
+}
+
+static void
+assign_intervalstyle(int, void *)
+{
 	invalidate_literals(false);
 }
 
@@ -222,6 +228,7 @@ start_statements(void)
 
 	next_timezone_hook = replace_assign_hook("TimeZone", assign_timezone);
 	next_datestyle_hook = replace_assign_hook("DateStyle", assign_datestyle);
+	((struct config_enum *) find_option("IntervalStyle", false, false, ERROR))->assign_hook = assign_intervalstyle;
 
 	MemoryContext outer = MemoryContextSwitchTo(TopMemoryContext);
 

@@ -1,8 +1,8 @@
 /*
  * Let a temporary table end with its transaction, as with ON COMMIT DROP.
  *
- * A later use of the table fails by itself. What would go wrong without an error is refused: a table that hides another
- * of the same name, and CREATE TEMPORARY TABLE IF NOT EXISTS after a table was dropped.
+ * A later use of the table fails by itself. What would go wrong without an error is refused: a table that has the name
+ * of a permanent one, and CREATE TEMPORARY TABLE IF NOT EXISTS after a table was dropped.
  */
 #include "pooled.h"
 
@@ -30,6 +30,25 @@ refuse(const char *what)
 			errhint("CREATE TEMPORARY TABLE ... ON COMMIT DROP works at both ports."));
 }
 
+/* All schemas count, because the client can change its search_path before it uses the name again. */
+static bool
+is_permanent_name(const char *name)
+{
+	ScanKeyData key;
+	bool is_found = false;
+
+	ScanKeyInit(&key, Anum_pg_class_relname, BTEqualStrategyNumber, F_NAMEEQ, CStringGetDatum(name));
+
+	Relation relations = table_open(RelationRelationId, AccessShareLock);
+	SysScanDesc scan = systable_beginscan(relations, ClassNameNspIndexId, true, nullptr, 1, &key);
+
+	for (HeapTuple row; !is_found && (row = systable_getnext(scan));)
+		is_found = ((Form_pg_class) GETSTRUCT(row))->relpersistence != RELPERSISTENCE_TEMP;
+	systable_endscan(scan);
+	table_close(relations, AccessShareLock);
+	return is_found;
+}
+
 static void
 refuse_unless_droppable(const FormData_pg_depend *object)
 {
@@ -38,11 +57,8 @@ refuse_unless_droppable(const FormData_pg_depend *object)
 
 	const char *name = get_rel_name(object->objid);
 
-	foreach_oid(schema, fetch_search_path(true))
-	{
-		if (schema != object->refobjid && OidIsValid(get_relname_relid(name, schema)))
-			refuse(psprintf("the temporary table \"%s\", which hides another of that name,", name));
-	}
+	if (is_permanent_name(name))
+		refuse(psprintf("the temporary table \"%s\", which has the name of a permanent one,", name));
 }
 
 /* Return whether there is a temporary object, and raise an error if one cannot be dropped. */

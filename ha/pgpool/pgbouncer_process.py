@@ -159,6 +159,8 @@ class Pgbouncer(Child):
 
         It stays set, because PgBouncer never sets the session's settings for a client that has logged in meanwhile.
         """
+        self._login_options = login_options(has_module=False)
+        """Chosen at each start, because a reload cannot change the parameters that PgBouncer tracks."""
         self._restarts, self._crashes = Restarts(), Crashes()
         self._max_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         self._lookup_role, self._lookups = LookupRole(settings), LOOKUPS
@@ -175,6 +177,7 @@ class Pgbouncer(Child):
             return
         self._lookup_role.test(address)
         self.limiter.forget()
+        self._login_options = login_options(has_module=not self.needs_reset and self._settings.move is None)
         self._loaded = self._file_inputs(address, peers)
         self._write(address, peers)
         (self._run / f".s.PGSQL.{self._pooled.port}").unlink(missing_ok=True)
@@ -247,7 +250,7 @@ class Pgbouncer(Child):
         settings = self._settings
         certificate, key = ensure(self._run, settings.pools)
         put(self._run / AUTH_FILE, auth_file(settings.secrets, self.redirects.passwords))
-        options = login_options(is_moving=settings.move is not None)
+        options = self._login_options
         is_marked = not settings.failpoints.on("pooled-mark-off")
         text = fill(
             "pgbouncer.ini",

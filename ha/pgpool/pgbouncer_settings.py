@@ -33,12 +33,13 @@ WITH_MODULE = (
 """The login options that need the module. The capitals tell PgBouncer's SETs from a client's."""
 
 
-def login_options(*, is_moving: bool) -> tuple[str, ...]:
+def login_options(*, has_module: bool) -> tuple[str, ...]:
     """Return the parameters that a client can give at login.
 
-    The source of a move lacks the module, so PgBouncer would accept the further options there and never set them.
+    The source of a move and a primary of release 0.16 lack the module, so PgBouncer would accept the further options
+    there and never set them.
     """
-    return REPORTED if is_moving else (*REPORTED, *WITH_MODULE)
+    return (*REPORTED, *WITH_MODULE) if has_module else REPORTED
 
 
 def tracked_parameters(options: Iterable[str]) -> str:

@@ -12,7 +12,7 @@ from ha.pgpool.tests.test_budget_with_pgbouncer import Pooler, keep, pooler_for
 from ha.tests.local_postgres import Postgres, rows
 from ha.tests.waiting import until
 
-COMMAND_OK, PIPELINE_SYNC = 1, 10
+COMMAND_OK, FATAL_ERROR, PIPELINE_SYNC = 1, 7, 10
 SCHEMA = """
 CREATE TABLE orders (n serial);
 CREATE SCHEMA acme CREATE VIEW who AS SELECT 'acme'::text;
@@ -102,6 +102,15 @@ def parse(session, name, statement):
 def execute(session, name, *values):
     array = (ctypes.c_char_p * len(values))(*(one.encode() for one in values))
     return libpq(session, "PQexecPrepared", name.encode(), len(values), array, None, None, 0)
+
+
+def statuses_of(session, query):
+    """Return the status of each result of a query. psycopg2 itself reads only the last."""
+    library, connection = ctypes.CDLL(psycopg2._psycopg.__file__), ctypes.c_void_p(session.pgconn_ptr)
+    library.PQgetResult.restype = ctypes.c_void_p
+    library.PQsendQuery(connection, query.encode())
+    results = iter(lambda: library.PQgetResult(connection), None)
+    return [library.PQresultStatus(ctypes.c_void_p(one)) for one in results]
 
 
 def pipeline(session, *statements):

@@ -7,7 +7,7 @@ import psycopg2.errors
 import pytest
 
 from ha.base.failpoints import Failpoints
-from ha.module.tests.pooled import execute, libpq, parse, pipeline, ports_of, value
+from ha.module.tests.pooled import FATAL_ERROR, execute, libpq, parse, pipeline, ports_of, statuses_of, value
 from ha.pgpool.pgbouncer_settings import connect_query
 from ha.tests.local_postgres import rows
 
@@ -37,6 +37,7 @@ def run_all(session, script):
         "CREATE TEMP TABLE mine () | TABLE mine",
         "CREATE TEMP TABLE IF NOT EXISTS mine AS SELECT 1 | CREATE TEMP TABLE IF NOT EXISTS mine (n int)",
         f"BEGIN | {STORE} | CREATE TEMP TABLE orders () ON COMMIT DELETE ROWS | COMMIT",
+        "CREATE TABLE IF NOT EXISTS acme.elsewhere () | CREATE TEMP TABLE elsewhere ()",
         "SET temp_buffers = '64MB'",
         "CREATE FUNCTION pg_temp.mine() RETURNS int RETURN 1",
         "DO $$ BEGIN CREATE TEMP TABLE orders (); COMMIT; END $$",
@@ -110,6 +111,32 @@ def test_the_rollback_of_a_failed_transaction_reports_that_its_advisory_lock_is_
     with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
         rows(mine, "ROLLBACK")
     assert value(mine, LEFT) == 0
+
+
+def test_the_error_of_a_rollback_is_its_only_result(ports):
+    mine = ports.pooled()
+    rows(mine, "BEGIN; SELECT pg_advisory_lock(1)")
+    assert statuses_of(mine, "ROLLBACK") == [FATAL_ERROR]
+
+
+def test_a_held_cursor_whose_fetch_has_failed_is_dropped(ports):
+    declare = "BEGIN; DECLARE c NO SCROLL CURSOR WITH HOLD FOR SELECT 1; COMMIT"
+    with pytest.raises(psycopg2.Error, match="only scan forward"):
+        rows(ports.pooled(), f"{declare}; FETCH 1 c; FETCH BACKWARD 1 c")
+    assert value(ports.pooled(), LEFT) == 0
+
+
+def test_a_client_is_disconnected_if_its_failed_procedure_leaves_a_table_that_hides_another(ports):
+    mine = ports.pooled()
+    with pytest.raises(psycopg2.OperationalError):
+        rows(mine, "DO $$ BEGIN CREATE TEMP TABLE orders (); COMMIT; RAISE 'failed'; END $$")
+    assert mine.closed
+    assert value(ports.pooled(), LEFT) == 0
+
+
+def test_a_temporary_slot_ends_with_its_transaction(ports):
+    rows(ports.pooled(), "SELECT pg_create_physical_replication_slot('mine', temporary => true)")
+    assert value(ports.direct(), "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'mine'") == 0
 
 
 def test_a_pipeline_that_ends_with_a_rollback_leaves_no_temporary_table(ports):

@@ -87,7 +87,7 @@ def test_tenants_whose_names_differ_only_in_case(ports, at_login):
 
 
 def test_every_login_option_is_tested():
-    assert {name.lower() for name in login_options(is_moving=False)} == OPTIONS.keys()
+    assert {name.lower() for name in login_options(has_module=True)} == OPTIONS.keys()
 
 
 @pytest.mark.parametrize("is_first", [True, False], ids=["first client", "later client"])
@@ -254,6 +254,38 @@ def test_a_shared_statement_reads_its_literals_with_each_clients_settings(ports)
     assert execute(clients["UTC"], "epoch") == "86400"
 
 
+def test_a_shared_statement_is_planned_with_each_clients_parameters(ports):
+    clients = {tenant: ports.pooled() for tenant in "ab"}
+    rows(
+        ports.direct(),
+        "CREATE OR REPLACE FUNCTION tenant() RETURNS text IMMUTABLE RETURN current_setting('app.t')",
+    )
+    for tenant, client in clients.items():
+        rows(client, f"SET app.t = {tenant}")
+        parse(client, "tenant", "SELECT tenant()")
+    assert [execute(one, "tenant") for one in [*clients.values()] * 2] == ["a", "b"] * 2
+
+
+def test_a_shared_statement_is_checked_with_each_clients_role(ports):
+    owner, reporter = ports.pooled(), ports.pooled()
+    rows(owner, "CREATE OR REPLACE FUNCTION acme.secret() RETURNS text RETURN 'secret'")
+    for client in (owner, reporter):
+        parse(client, "secret", "SELECT acme.secret()")
+    rows(reporter, "SET ROLE report")
+    assert execute(owner, "secret") == "secret"
+    with pytest.raises(psycopg2.Error, match="permission denied for schema acme"):
+        execute(reporter, "secret")
+
+
+def test_a_shared_statement_reads_an_interval_with_a_local_style(ports):
+    mine = ports.pooled()
+    parse(mine, "hours", "SELECT (extract(epoch FROM '-1 2:00:00'::interval) / 3600)::int")
+    rows(mine, "BEGIN; SET LOCAL intervalstyle = sql_standard")
+    assert execute(mine, "hours") == "-26"
+    rows(mine, "ROLLBACK")
+    assert execute(mine, "hours") == "-22"
+
+
 @pytest.mark.parametrize("kind", ["database", "true"])
 @pytest.mark.parametrize("is_first", [True, False], ids=["first client", "later client"])
 def test_a_replication_connection_works_and_leaves_the_clients_apart(ports, kind, is_first):
@@ -297,9 +329,10 @@ def test_a_client_that_logged_in_before_the_primary_had_the_module_inherits_noth
             assert value(early, "SHOW port") == str(new.port)
 
 
-def test_login_options_that_the_source_of_a_move_would_ignore_are_refused(shop):
+@pytest.mark.parametrize("start", [{"move": {}}, {"needs_reset": True}], ids=["move", "earlier release"])
+def test_login_options_that_a_server_without_the_module_would_ignore_are_refused(shop, start):
     with (
-        ports_of(shop, move={}) as ports,
+        ports_of(shop, **start) as ports,
         pytest.raises(psycopg2.OperationalError, match="unsupported startup"),
     ):
         ports.pooled(options="-c statement_timeout=5s")

@@ -97,7 +97,7 @@ class Pooler(Pgbouncer):
 
 
 @contextmanager
-def pooler_for(server, monkeypatch, **changed):
+def pooler_for(server, monkeypatch, *, needs_reset=False, **changed):
     fill = pgbouncer_process.fill
     monkeypatch.setattr(pgbouncer_process, "fill", lambda *a, **k: fill(*a, **k) + "admin_users = monitor\n")
     monkeypatch.setattr(pgbouncer_process, "PGBOUNCER", str(image_program("pgpool", "pgbouncer")))
@@ -122,6 +122,7 @@ def pooler_for(server, monkeypatch, **changed):
             with socket.socket() as probe:
                 return probe.connect_ex((HERE, port)) == 0
 
+        pooler.needs_reset = needs_reset
         pooler.start(HERE, [], time.monotonic())
         try:
             assert pgbouncer_process._within(10, is_listening)
