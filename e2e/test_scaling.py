@@ -269,9 +269,16 @@ def serving(kubectl: Kubectl) -> set[str]:
     return set(kubectl("exec", "postgres-0", "--", "sh", "-c", script).split())
 
 
-def switch_over_beside_a_lagging_reader(target: KindTarget, kubectl: Kubectl, primary: str) -> None:
-    """Check that the shutdown disconnects a read replica that is far behind."""
-    reader = "postgres-reader-0"
+@pytest.mark.full
+def test_a_switchover_disconnects_a_read_replica_that_is_far_behind(
+    target: KindTarget, settings: Settings, platform: Platform
+) -> None:
+    # With the default, the rule for silent standbys could disconnect the stopped replica before the shutdown does.
+    platform.apply(manifests_with(settings, "postgres.readers=1", "timing.wal_sender_timeout_s=60"))
+    rollout = partial(platform.kubectl, "rollout", "status", "statefulset/postgres", "--watch=false")
+    eventually(rollout, lambda output: "complete" in output, within=2 * DEADLINES.healthy)
+    platform.wait(lambda status: status["healthy"] and len(status["nodes"]) == 4)
+    kubectl, primary, reader = platform.kubectl, platform.primary(), "postgres-reader-0"
     [receiver] = psql(kubectl, reader, "SELECT pid FROM pg_stat_wal_receiver")
     [sender] = psql(
         kubectl, primary, f"SELECT pid FROM pg_stat_replication WHERE application_name = '{reader}'"
@@ -298,9 +305,6 @@ def test_read_replicas_serve_reads_but_neither_vote_nor_acknowledge(
     assert serving(kubectl) == readers | set(target.facts().members) - {primary}
     states = "SELECT sync_state FROM pg_stat_replication WHERE application_name LIKE '%reader%'"
     assert psql(kubectl, primary, states, ROWS, database="repmgr") == ["async", "async", "3"]
-    switch_over_beside_a_lagging_reader(target, kubectl, primary)
-    platform.wait(lambda status: status["healthy"])
-    primary = platform.primary()
     # Cut off from the voting standbys, the primary still reaches the read replicas. It must step down anyway.
     with recorded(WRITERS.without(["pgpool-read"])) as live:
         cut = live.inject("members-cut", "primary<>standbys")
