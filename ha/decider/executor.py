@@ -305,6 +305,9 @@ class Executor:
                 instance.peers.fetch_status(source, TIMEOUT_S), now.me
             )
 
+        if not instance.control.upstream.receiving:
+            # No primary sends this WAL, so an election can still remove its rows (I6).
+            instance.control.shut_out_clients(now.record.floor)
         instance.control.upstream.fetch_from(source, is_same_history)
 
     def _restore(self, request: RestoreStep) -> str | None:

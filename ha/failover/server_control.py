@@ -56,6 +56,10 @@ __all__ = ["ServerControl"]
 log = logging.getLogger("ha.actions")
 REFUSED_S = 3.0
 """If PostgreSQL exits this soon after its start, it has rejected its settings or its data."""
+TERMINATE_CLIENTS = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE backend_type = 'client backend' AND client_addr IS NOT NULL AND usename !~ '^(repmgr|monitor)([.]twin)?$'
+"""
 
 
 def _is_lasting(error: psycopg2.Error, session: psycopg2.extensions.connection) -> bool:
@@ -282,6 +286,12 @@ class ServerControl:
         self.pace.alert()
         self.upstream.detach(standby=self.standby)
 
+    def shut_out_clients(self, epoch: Epoch) -> None:
+        """Reject this standby's new clients, and terminate its clients' sessions. Raises psycopg2.Error."""
+        self.admission.publish(epoch, is_open=False)
+        with closing(self._server.connect()) as session, session.cursor() as cursor:
+            cursor.execute(TERMINATE_CLIENTS)
+
     def promote(self, epoch: Epoch) -> None:
         """Promote PostgreSQL. The vote record must already name this instance as the primary of `epoch`.
 
@@ -296,7 +306,10 @@ class ServerControl:
             self.stop(why)
             self.start(Resume(memory, promoted=False))
             return
-        is_open = opens_at_once(memory, self._voter.quorum, resuming=self._resuming) and not self.is_barred()
+        is_open = (
+            opens_at_once(memory, self._voter.quorum, was_open=self.admission.is_open)
+            and not self.is_barred()
+        )
         self._as_primary = True
         self._resuming = False
         with ExitStack() as stack:

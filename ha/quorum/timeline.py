@@ -29,7 +29,6 @@ __all__ = [
     "position",
     "rejoin_method",
     "written",
-    "wrote_own_wal_end",
 ]
 
 
@@ -64,7 +63,10 @@ def comparable[K](instances: Mapping[K, tuple[Position, Sequence[Term]]]) -> dic
     without that WAL, so none of it was acknowledged. If it counted, it would outrank the rows that a standby has
     received from that later primary and shown to clients, until the standby has a record of the later epoch itself.
     """
-    histories = [history for _, history in instances.values() if history]
+    histories = [history for _, history in instances.values()]
+    if not all(histories):
+        # An agent of release 0.16 sends no history, and ranks whole positions. With another order, none might win.
+        return {key: end for key, (end, _) in instances.items()}
     newest = {term.epoch for term in max(histories, key=lambda history: history[-1].epoch, default=())}
 
     def without_skipped_epochs(end: Position, history: Sequence[Term]) -> Position:
@@ -93,25 +95,15 @@ def lacks_initial_data(record: Record, lsn: int, timeline: int) -> bool:
     return record.leading == NEVER and len(reached) == 1 and 0 < timeline < reached[0].timeline
 
 
-def wrote_own_wal_end(record: Record, quorum: Quorum) -> bool:
-    """Return whether a new primary wrote the end of its WAL itself, in an earlier term as primary.
-
-    If so, no other instance may have that WAL. WAL that it received as a standby is also on the primary that sent it.
-    """
-    wrote = position(record, record.history[-1].after).epoch
-    # The owner of an epoch depends on the cluster size, so try every size that the epoch may have had.
-    numbers = [members for members, epoch in record.sizes if epoch >= wrote] or [quorum.members]
-    return wrote == NEVER or any(wrote.owner(members) == quorum.ordinal for members in numbers)
-
-
-def opens_at_once(record: Record, quorum: Quorum, *, resuming: bool) -> bool:
+def opens_at_once(record: Record, quorum: Quorum, *, was_open: bool) -> bool:
     """Return whether a new primary may accept clients before its standbys have acknowledged its WAL.
 
-    It must wait if its WAL ends with its own earlier writes. After the restart these are visible, but they can still be
-    lost until standbys have them, and a client must never read a row that is lost later (invariant I6). `ha unlock`
-    skips the wait, and warns the operator.
+    A client must never read a row that is lost later (invariant I6). A standby that accepts clients has received all
+    its WAL from a primary, and among three instances these two copies outlast every election. Among five they do not.
+    After a restart or a fetch, this instance may have WAL that no election has to keep. `ha unlock` skips the wait, and
+    warns the operator.
     """
-    return record.is_forced or not (resuming or wrote_own_wal_end(record, quorum))
+    return record.is_forced or (was_open and quorum.sync_standbys <= 1)
 
 
 def fork_point(mine: Sequence[Term], theirs: Sequence[Term]) -> int | None:

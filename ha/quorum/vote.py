@@ -145,7 +145,7 @@ class Granted:
     """A vote. The voter receives no WAL from an older primary while this election is open, so its position is fixed.
 
     size: the cluster size that the voter recorded for this epoch; 0 from an agent of an older release. history: the
-    voter's, also the terms of which it has no WAL yet. An agent of release 0.16 sends none, so its whole WAL counts.
+    voter's, also the terms of which it has no WAL yet. An agent of release 0.16 sends none.
     """
 
     epoch: Epoch

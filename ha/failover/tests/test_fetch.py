@@ -48,8 +48,10 @@ def test_a_standby_fetches_only_from_an_unfit_one_and_then_votes_with_that_wal(
         )
         cluster.tick_until(lambda: cluster.control.status().has_replayed_all_wal)
         assert not cluster.control.upstream.in_agent
+        cluster.control.admission.publish(GENESIS.leading, is_open=True)
 
         cluster.leader = replace(cluster.leader, damage="a directory is missing")
         cluster.tick_until(lambda: cluster.slow.sql("SELECT count(*) = 1000 FROM t"))
+        assert not cluster.control.admission.is_open
         cluster.tick_until(lambda: not cluster.control.upstream.in_agent)
         assert cluster.vote(Epoch(2)).position == Position(Epoch(0), end)

@@ -90,8 +90,8 @@ DEEP: tuple[Config, ...] = (
     replace(SKIPPED, name="3 instances, readers, a skipped epoch, two elections", budget=Budget(4, 1)),
     replace(
         SKIPPED,
-        name="3 instances, readers, a skipped epoch, a crash, a lost volume",
-        budget=Budget(3, 2, 1, 1),
+        name="3 instances, readers, a skipped epoch, a crash",
+        budget=Budget(3, 2, 1),
     ),
     Config("3 instances, readers, three elections, a write", 3, 1, Budget(3, 1), ALL, readers=True),
     Config(

@@ -11,7 +11,6 @@ from ha.quorum.timeline import (
     opens_at_once,
     position,
     rejoin_method,
-    wrote_own_wal_end,
 )
 
 HISTORY = (Term(Epoch(0), 0, 1), Term(Epoch(7), 100, 2))
@@ -29,12 +28,19 @@ def test_the_epoch_of_a_record_is_known_before_the_row_that_names_it() -> None:
         pytest.param([(0, 0), (15, 130)], (0, 100), id="a later primary was elected without epoch 7"),
         pytest.param([(0, 0), (7, 100), (15, 110)], (7, 120), id="a later primary has only a part of it"),
         pytest.param([(0, 0), (5, 130)], (7, 120), id="the other history is older"),
-        pytest.param([], (7, 120), id="the other vote has no history"),
     ],
 )
 def test_wal_of_a_skipped_epoch_does_not_count(other, counted) -> None:
     theirs = Position(Epoch(0), 105), [Term(*term) for term in other]
     assert comparable({"a": (Position(Epoch(7), 120), HISTORY), "b": theirs}) == {"a": counted, "b": (0, 105)}
+
+
+def test_all_wal_counts_beside_a_vote_without_a_history() -> None:
+    newest = Position(Epoch(0), 105), (HISTORY[0], Term(Epoch(15), 130))
+    ends = comparable(
+        {"a": (Position(Epoch(7), 120), HISTORY), "b": newest, "c": (Position(Epoch(7), 110), ())}
+    )
+    assert ends == {"a": (7, 120), "b": (0, 105), "c": (7, 110)}
 
 
 @pytest.mark.parametrize(
@@ -51,44 +57,19 @@ def test_only_a_copy_that_is_behind_lacks_the_initial_data(lsn: int, timeline: i
 
 
 @pytest.mark.parametrize(
-    ("history", "own"),
+    ("quorum", "was_open", "forced", "opens"),
     [
-        pytest.param([Term(Epoch(3), 0), Term(Epoch(7), 100)], False, id="it was a standby"),
-        pytest.param([Term(Epoch(4), 0), Term(Epoch(7), 100)], True, id="it was the last primary"),
-        pytest.param(
-            [Term(Epoch(4), 0), Term(Epoch(6), 50), Term(Epoch(7), 100)],
-            False,
-            id="it was primary in an earlier epoch",
-        ),
-        pytest.param(
-            [Term(Epoch(3), 0), Term(Epoch(4), 100), Term(Epoch(7), 100)],
-            False,
-            id="it was the last primary but wrote nothing",
-        ),
-        pytest.param([Term(Epoch(7), 0)], True, id="unknown"),
-    ],
-)
-def test_whether_a_winner_wrote_the_end_of_its_own_wal(history: list[Term], own: bool) -> None:
-    record = Record(promise=Epoch(7), floor=Epoch(7), leading=Epoch(7), history=tuple(history))
-    assert wrote_own_wal_end(record, Quorum(1, 3, 1)) is own
-
-
-@pytest.mark.parametrize(
-    ("before", "resuming", "forced", "opens"),
-    [
-        pytest.param(Epoch(3), False, False, True, id="it was a standby"),
-        pytest.param(Epoch(4), False, False, False, id="it was the last primary"),
-        pytest.param(Epoch(3), True, False, False, id="it resumes after a restart"),
-        pytest.param(Epoch(4), False, True, True, id="promoted by unlock"),
+        pytest.param(Quorum(1, 3, 1), True, False, True, id="it was a standby that served clients"),
+        pytest.param(Quorum(1, 3, 1), False, False, False, id="it has restarted or fetched WAL"),
+        pytest.param(Quorum(1, 5, 2), True, False, False, id="two of five may have its last rows"),
+        pytest.param(Quorum(1, 5, 2), False, True, True, id="promoted by unlock"),
     ],
 )
 def test_when_a_new_primary_accepts_clients_before_its_standbys_acknowledge(
-    before: Epoch, resuming: bool, forced: bool, opens: bool
+    quorum: Quorum, was_open: bool, forced: bool, opens: bool
 ) -> None:
-    history = (Term(before, 0), Term(Epoch(7), 100))
-    by = Epoch(7) if forced else NEVER
-    record = Record(promise=Epoch(7), floor=Epoch(7), leading=Epoch(7), history=history, forced=by)
-    assert opens_at_once(record, Quorum(1, 3, 1), resuming=resuming) is opens
+    record = Record(promise=Epoch(7), floor=Epoch(7), leading=Epoch(7), forced=Epoch(7) if forced else NEVER)
+    assert opens_at_once(record, quorum, was_open=was_open) is opens
 
 
 MINE = (Term(Epoch(0), 0, 1), Term(Epoch(4), 100, 2))
