@@ -1338,3 +1338,19 @@ subjects:
   - kind: ServiceAccount
     name: postgres
     namespace: kube-flask
+---
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: kube-flask
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: kube-flask
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.17.0
+  name: restore-test.kube-flask
+preemptionPolicy: Never
+value: -1

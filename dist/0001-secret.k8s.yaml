@@ -38,6 +38,7 @@ rules:
       - ""
     resourceNames:
       - kube-flask
+      - kube-flask-backup
     resources:
       - secrets
     verbs:
@@ -64,6 +65,7 @@ rules:
       - data-postgres-2
       - data-postgres-3
       - data-postgres-4
+      - store-backup-0
     resources:
       - persistentvolumeclaims
     verbs:
@@ -78,6 +80,7 @@ rules:
       - postgres-2
       - postgres-3
       - postgres-4
+      - backup-0
     resources:
       - pods
     verbs:
@@ -86,6 +89,7 @@ rules:
   - apiGroups:
       - apps
     resourceNames:
+      - backup
       - postgres
     resources:
       - statefulsets
@@ -383,7 +387,12 @@ data:
     if __name__ == "__main__":
         main(sys.argv[1:])
   logins.json: |
-    {}
+    {
+      "kube-flask-backup": {
+        "user": "backup",
+        "password": "{plain}"
+      }
+    }
   role-keys.json: |
     {
       "user": "{user}",
@@ -614,14 +623,14 @@ metadata:
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.17.0
-  name: create-secret-cce6e723fb
+  name: create-secret-6b58d6dc53
   namespace: kube-flask
 spec:
   backoffLimit: 10
   template:
     metadata:
       annotations:
-        checksum/config: fd98c03c67575014
+        checksum/config: f66fdc06a228a322
         linkerd.io/inject: disabled
       labels:
         app.kubernetes.io/component: create-secret
@@ -648,6 +657,7 @@ spec:
             - --claim=data-postgres-2=postgres-2
             - --claim=data-postgres-3=postgres-3
             - --claim=data-postgres-4=postgres-4
+            - --claim=store-backup-0=backup-0
             - --role-keys
             - /etc/kube-flask/config/role-keys.json
             - --logins

@@ -85,6 +85,7 @@ rules:
   - apiGroups:
       - ""
     resourceNames:
+      - backup
       - pgpool
       - pgpool-external
       - pgpool-peers
@@ -112,6 +113,7 @@ rules:
       - ""
     resourceNames:
       - kube-flask
+      - kube-flask-backup
     resources:
       - secrets
     verbs:
@@ -230,10 +232,24 @@ data:
       },
       "tls": {
         "mode": "prefer"
+      },
+      "backup": {
+        "kind": "volume",
+        "bucket": "backup",
+        "region": "us-east-1",
+        "every_h": 24,
+        "full_every_d": 7,
+        "keep_d": 14,
+        "lose_at_most_s": 60,
+        "test_every_d": 7,
+        "host": "backup.kube-flask.svc.cluster.local",
+        "port": 8432,
+        "lineage": "",
+        "at": "latest"
       }
     }
   objects.json: |
-    {"services": ["postgres", "pgpool", "pgpool-peers", "pgpool-rw", "pgpool-ro", "pgpool-external"], "config_maps": ["create-secret", "ha"], "stateful_sets": ["postgres"], "deployments": ["pgpool"], "services_of_deployments": ["todo"], "marked_secrets": ["kube-flask-tls", "kube-flask-tls-copy"], "own_secret": "", "secrets": {"passwords": ["kube-flask"], "issued": ["kube-flask-tls", "kube-flask-tls-copy"]}, "namespace": "kube-flask", "part_of": "kube-flask"}
+    {"services": ["postgres", "backup", "pgpool", "pgpool-peers", "pgpool-rw", "pgpool-ro", "pgpool-external"], "config_maps": ["create-secret", "ha"], "stateful_sets": ["postgres"], "deployments": ["pgpool"], "services_of_deployments": ["todo"], "marked_secrets": ["kube-flask-tls", "kube-flask-tls-copy"], "own_secret": "", "secrets": {"passwords": ["kube-flask"], "passphrase": ["kube-flask-backup"], "issued": ["kube-flask-tls", "kube-flask-tls-copy"]}, "namespace": "kube-flask", "part_of": "kube-flask"}
   parameters.json: |
     {}
   sizing.json: |
@@ -275,7 +291,7 @@ data:
       }
     }
   inventory.json: |
-    [{"kind": "Namespace", "group": "", "name": "kube-flask"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingWebhookConfiguration", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "ServiceAccount", "group": "", "name": "create-secret"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "ConfigMap", "group": "", "name": "create-secret"}, {"kind": "Job", "group": "batch", "name": "create-secret-cce6e723fb"}, {"kind": "ServiceAccount", "group": "", "name": "certificates"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "Job", "group": "batch", "name": "certificates-5068a07642"}, {"kind": "Job", "group": "batch", "name": "certificates-cafc829376"}, {"kind": "CronJob", "group": "batch", "name": "certificates"}, {"kind": "ServiceAccount", "group": "", "name": "postgres"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "ConfigMap", "group": "", "name": "ha"}, {"kind": "Service", "group": "", "name": "postgres", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "postgres"}, {"kind": "StatefulSet", "group": "apps", "name": "postgres", "pods": true}, {"kind": "ServiceAccount", "group": "", "name": "pgpool"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "Service", "group": "", "name": "pgpool", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-peers", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-rw", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-ro", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-external", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "pgpool"}, {"kind": "Deployment", "group": "apps", "name": "pgpool", "pods": true}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-jobs"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-postgres"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-pgpool"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-backup"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-todo"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-exporter"}, {"kind": "Job", "group": "batch", "name": "migrate-882475a8b3"}, {"kind": "Service", "group": "", "name": "todo", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "todo"}, {"kind": "Deployment", "group": "apps", "name": "todo", "pods": true}]
+    [{"kind": "Namespace", "group": "", "name": "kube-flask"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingWebhookConfiguration", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "PriorityClass", "group": "scheduling.k8s.io", "name": "restore-test.kube-flask"}, {"kind": "ServiceAccount", "group": "", "name": "create-secret"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "ConfigMap", "group": "", "name": "create-secret"}, {"kind": "Job", "group": "batch", "name": "create-secret-6b58d6dc53"}, {"kind": "ServiceAccount", "group": "", "name": "certificates"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "Job", "group": "batch", "name": "certificates-5068a07642"}, {"kind": "Job", "group": "batch", "name": "certificates-cafc829376"}, {"kind": "CronJob", "group": "batch", "name": "certificates"}, {"kind": "ServiceAccount", "group": "", "name": "postgres"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "ConfigMap", "group": "", "name": "ha"}, {"kind": "Service", "group": "", "name": "postgres", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "postgres"}, {"kind": "StatefulSet", "group": "apps", "name": "postgres", "pods": true}, {"kind": "Service", "group": "", "name": "backup", "pods": true}, {"kind": "StatefulSet", "group": "apps", "name": "backup", "pods": true}, {"kind": "CronJob", "group": "batch", "name": "restore-test"}, {"kind": "ServiceAccount", "group": "", "name": "pgpool"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "Service", "group": "", "name": "pgpool", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-peers", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-rw", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-ro", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-external", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "pgpool"}, {"kind": "Deployment", "group": "apps", "name": "pgpool", "pods": true}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-jobs"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-postgres"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-pgpool"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-backup"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-todo"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-exporter"}, {"kind": "Job", "group": "batch", "name": "migrate-882475a8b3"}, {"kind": "Service", "group": "", "name": "todo", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "todo"}, {"kind": "Deployment", "group": "apps", "name": "todo", "pods": true}]
 ---
 apiVersion: v1
 kind: Service
@@ -364,7 +380,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: postgres
         linkerd.io/inject: disabled
-        checksum/config: 192018c763a78d84
+        checksum/config: e0d2ee395d3d320e
       labels:
         sidecar.istio.io/inject: "false"
         istio.io/dataplane-mode: none
@@ -439,6 +455,9 @@ spec:
           volumeMounts:
             - mountPath: /var/lib/postgresql
               name: data
+            - mountPath: /etc/kube-flask/backup
+              name: backup
+              readOnly: true
             - mountPath: /etc/kube-flask/config
               name: config
               readOnly: true
@@ -582,6 +601,13 @@ spec:
                 path: ca.crt
             optional: true
             secretName: kube-flask-tls
+        - name: backup
+          projected:
+            defaultMode: 288
+            sources:
+              - secret:
+                  name: kube-flask-backup
+                  optional: true
   updateStrategy:
     rollingUpdate:
       partition: 0
@@ -600,3 +626,344 @@ spec:
       kind: PersistentVolumeClaim
       status:
         phase: Pending
+---
+apiVersion: v1
+kind: Service
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: backup
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: backup
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.17.0
+  name: backup
+  namespace: kube-flask
+spec:
+  clusterIP: None
+  ports:
+    - name: store
+      port: 8432
+      targetPort: store
+  selector:
+    app.kubernetes.io/name: backup
+    app.kubernetes.io/part-of: kube-flask
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+    kube-flask/size-follows: storage.size
+  labels:
+    app.kubernetes.io/component: backup
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: backup
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.17.0
+  name: backup
+  namespace: kube-flask
+spec:
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
+  replicas: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: backup
+      app.kubernetes.io/part-of: kube-flask
+  serviceName: backup
+  template:
+    metadata:
+      annotations:
+        linkerd.io/inject: disabled
+        checksum/config: e0d2ee395d3d320e
+      labels:
+        sidecar.istio.io/inject: "false"
+        istio.io/dataplane-mode: none
+        app.kubernetes.io/name: backup
+        app.kubernetes.io/part-of: kube-flask
+        app.kubernetes.io/component: backup
+        app.kubernetes.io/instance: kube-flask
+        app.kubernetes.io/managed-by: kube-flask
+    spec:
+      automountServiceAccountToken: false
+      containers:
+        - command:
+            - ha
+            - store
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+          image: kube-flask/postgres:0.17.0
+          imagePullPolicy: Never
+          name: backup
+          ports:
+            - containerPort: 8432
+              name: store
+          readinessProbe:
+            periodSeconds: 5
+            tcpSocket:
+              port: store
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 20m
+              memory: 96Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+                - ALL
+            privileged: false
+            readOnlyRootFilesystem: true
+            runAsGroup: 999
+            runAsNonRoot: true
+            runAsUser: 999
+            seccompProfile:
+              type: RuntimeDefault
+          volumeMounts:
+            - mountPath: /var/lib/postgresql
+              name: store
+            - mountPath: /etc/kube-flask/config
+              name: config
+              readOnly: true
+            - mountPath: /etc/kube-flask/backup
+              name: backup
+              readOnly: true
+            - mountPath: /etc/kube-flask/tls
+              name: tls
+              readOnly: true
+            - mountPath: /run/postgresql
+              name: run
+            - mountPath: /tmp
+              name: tmp
+      dnsConfig:
+        options:
+          - name: ndots
+            value: "1"
+          - name: timeout
+            value: "1"
+          - name: attempts
+            value: "3"
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 999
+        runAsNonRoot: true
+        runAsUser: 999
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: default
+      volumes:
+        - configMap:
+            defaultMode: 292
+            name: ha
+          name: config
+        - name: backup
+          projected:
+            defaultMode: 288
+            sources:
+              - secret:
+                  name: kube-flask-backup
+                  optional: true
+        - name: tls
+          secret:
+            defaultMode: 288
+            items:
+              - key: tls.crt
+                path: tls.crt
+              - key: tls.key
+                path: tls.key
+              - key: ca.crt
+                path: ca.crt
+            optional: true
+            secretName: kube-flask-tls
+        - emptyDir:
+            medium: Memory
+            sizeLimit: 16Mi
+          name: run
+        - emptyDir:
+            medium: Memory
+            sizeLimit: 64Mi
+          name: tmp
+  volumeClaimTemplates:
+    - metadata:
+        name: store
+      spec:
+        accessModes:
+          - ReadWriteOnce
+        resources:
+          requests:
+            storage: 20Gi
+        volumeMode: Filesystem
+      apiVersion: v1
+      kind: PersistentVolumeClaim
+      status:
+        phase: Pending
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  annotations:
+    kube-flask/platform: kube-flask/kube-flask
+  labels:
+    app.kubernetes.io/component: restore-test
+    app.kubernetes.io/instance: kube-flask
+    app.kubernetes.io/managed-by: kube-flask
+    app.kubernetes.io/name: restore-test
+    app.kubernetes.io/part-of: kube-flask
+    app.kubernetes.io/version: 0.17.0
+  name: restore-test
+  namespace: kube-flask
+spec:
+  concurrencyPolicy: Forbid
+  failedJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      activeDeadlineSeconds: 86400
+      backoffLimit: 1
+      podFailurePolicy:
+        rules:
+          - action: Ignore
+            onPodConditions:
+              - status: "True"
+                type: DisruptionTarget
+      template:
+        metadata:
+          annotations:
+            linkerd.io/inject: disabled
+          labels:
+            app.kubernetes.io/component: restore-test
+            app.kubernetes.io/instance: kube-flask
+            app.kubernetes.io/managed-by: kube-flask
+            app.kubernetes.io/name: restore-test
+            app.kubernetes.io/part-of: kube-flask
+            istio.io/dataplane-mode: none
+            sidecar.istio.io/inject: "false"
+        spec:
+          automountServiceAccountToken: false
+          containers:
+            - command:
+                - ha
+                - prove
+              env:
+                - name: POD_NAME
+                  valueFrom:
+                    fieldRef:
+                      fieldPath: metadata.name
+              image: kube-flask/postgres:0.17.0
+              imagePullPolicy: Never
+              name: restore-test
+              resources:
+                limits:
+                  memory: 3Gi
+                requests:
+                  cpu: 100m
+                  memory: 1Gi
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities:
+                  drop:
+                    - ALL
+                privileged: false
+                readOnlyRootFilesystem: true
+                runAsGroup: 999
+                runAsNonRoot: true
+                runAsUser: 999
+                seccompProfile:
+                  type: RuntimeDefault
+              volumeMounts:
+                - mountPath: /var/lib/postgresql
+                  name: scratch
+                - mountPath: /etc/kube-flask/config
+                  name: config
+                  readOnly: true
+                - mountPath: /etc/kube-flask/secrets
+                  name: secrets
+                  readOnly: true
+                - mountPath: /etc/kube-flask/backup
+                  name: backup
+                  readOnly: true
+                - mountPath: /run/postgresql
+                  name: run
+                - mountPath: /tmp
+                  name: tmp
+                - mountPath: /dev/shm
+                  name: shm
+          dnsConfig:
+            options:
+              - name: ndots
+                value: "1"
+              - name: timeout
+                value: "1"
+              - name: attempts
+                value: "3"
+          enableServiceLinks: false
+          priorityClassName: restore-test.kube-flask
+          restartPolicy: Never
+          securityContext:
+            fsGroup: 999
+            fsGroupChangePolicy: OnRootMismatch
+            runAsGroup: 999
+            runAsNonRoot: true
+            runAsUser: 999
+            seccompProfile:
+              type: RuntimeDefault
+          serviceAccountName: postgres
+          volumes:
+            - ephemeral:
+                volumeClaimTemplate:
+                  spec:
+                    accessModes:
+                      - ReadWriteOnce
+                    resources:
+                      requests:
+                        storage: 10Gi
+                    volumeMode: Filesystem
+              name: scratch
+            - configMap:
+                defaultMode: 292
+                name: ha
+              name: config
+            - name: secrets
+              projected:
+                defaultMode: 288
+                sources:
+                  - secret:
+                      items:
+                        - key: read-token
+                          path: read-token
+                        - key: peer-token
+                          path: peer-token
+                      name: kube-flask
+            - name: backup
+              projected:
+                defaultMode: 288
+                sources:
+                  - secret:
+                      name: kube-flask-backup
+                      optional: true
+            - emptyDir:
+                medium: Memory
+                sizeLimit: 16Mi
+              name: run
+            - emptyDir:
+                medium: Memory
+                sizeLimit: 160Mi
+              name: tmp
+            - emptyDir:
+                medium: Memory
+                sizeLimit: 64Mi
+              name: shm
+      ttlSecondsAfterFinished: 3600
+  schedule: 17 3 */7 * *
+  successfulJobsHistoryLimit: 1
+  timeZone: Etc/UTC

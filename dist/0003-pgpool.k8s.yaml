@@ -281,7 +281,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: cdfc9bf94904b122
+        checksum/config: 9dd72a3ef3d31018
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: hosts,run
         kubectl.kubernetes.io/default-container: pgpool
         linkerd.io/inject: disabled

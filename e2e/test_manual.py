@@ -43,17 +43,16 @@ RECOVERY_TARGET = "2026-12-20 14:02:59 UTC"
 """The recovery target in the manual's example."""
 DATABASE = {"ConfigMap/create-secret", "ConfigMap/ha", "Job/create-secret"}
 DATABASE |= {f"Role/{name}" for name in ("create-secret", "pgpool", "postgres")}
-BACKUP = {"ConfigMap/create-secret", "ConfigMap/ha", "Job/create-secret", "Role/create-secret"}
-BACKUP |= {"CronJob/restore-test", "Deployment/pgpool", "Role/postgres", "Service/backup"}
-BACKUP |= {"StatefulSet/backup", "StatefulSet/postgres"}
-"""The objects that change when a database is added (DATABASE) and when backups are enabled (BACKUP)."""
+"""The objects that change when a database is added."""
 CREATED_S = 90
 """Timeout for a new database: a Job creates the Secret, which agents and poolers poll every few seconds."""
 PROPAGATED_S = 180
 """Timeout for a password change: 90 s for the kubelets, and 60 s for clients to reload it."""
 BACKED_UP_S = 420
 """Timeout for the first backup. If the backup repository is not up yet, the agent retries after a minute."""
-GUARDS = "validatingadmissionpolicy,validatingadmissionpolicybinding,validatingwebhookconfiguration"
+GUARDS = (
+    "validatingadmissionpolicy,validatingadmissionpolicybinding,validatingwebhookconfiguration,priorityclass"
+)
 
 
 def replacements(settings: Settings) -> dict[str, str]:
@@ -64,7 +63,6 @@ def replacements(settings: Settings) -> dict[str, str]:
         # The nodes have the images already.
         "{registry: host/path}": json.dumps(images),
         "--context NAME": f"--context {settings.context} --no-build",
-        "50Gi": "1Gi",
         "kubectl -n kube-flask exec -it postgres-0 -- ha restore": (
             f"echo kube-flask | kubectl -n {NAMESPACE} exec -i postgres-0 -- ha restore"
         ),
@@ -189,8 +187,6 @@ def test_from_the_readme_to_the_removal(user: Newcomer, settings: Settings, meas
     assert shop.orders() == ["a lamp"]
     reached("password_changed")
 
-    user.follow(BACKUPS, "Enable backups", meant=BACKUP)
-    reached("backups_on")
     restore(user, shop)
     assert shop.orders() == ["a lamp"]
     assert user.differs(APPLY) == set()

@@ -48,6 +48,7 @@ def test_the_same_namespace_refuses_every_object_of_a_second_platform(
     assert "the namespace already has a kube-flask deployment" in refused.value.stderr
     taken = {line.split(" ")[0] for line in refused.value.output.splitlines()}
     assert {line.partition("/")[0].split(".")[0] for line in taken} <= {
+        "priorityclass",
         "validatingadmissionpolicy",
         "validatingadmissionpolicybinding",
         "validatingwebhookconfiguration",

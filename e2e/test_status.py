@@ -89,7 +89,7 @@ class Operator:
             "exp_samples": [{"labels": f'{{alertname="{one}"}}', "value": 1} for one in firing],
         }
         tests = [{"interval": "1m", "input_series": given, "promql_expr_test": [check]}]
-        (self.folder / "rules.yml").write_text(json.dumps(rules(load(sets=[]))))
+        (self.folder / "rules.yml").write_text(json.dumps(rules(load(sets=["backup.kind=none"]))))
         (self.folder / "tests.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": tests}))
         command = [prometheus_binary().with_name("promtool"), "test", "rules", self.folder / "tests.yml"]
         done = subprocess.run(command, capture_output=True, text=True, check=False)

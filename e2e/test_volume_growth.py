@@ -179,7 +179,9 @@ def assert_alert_fires_for(db: Growing, claims: Sequence[str]) -> None:
         "exp_samples": [{"labels": f'{{claim="{one}"}}', "value": 1} for one in claims],
     }
     tests = [{"interval": "1m", "input_series": given, "promql_expr_test": [check]}]
-    (db.folder / "rules.yml").write_text(json.dumps(rules(load(sets=[f"namespace={NAMESPACE}"]))))
+    (db.folder / "rules.yml").write_text(
+        json.dumps(rules(load(sets=[f"namespace={NAMESPACE}", "backup.kind=none"])))
+    )
     (db.folder / "tests.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": tests}))
     command = [prometheus_binary().with_name("promtool"), "test", "rules", db.folder / "tests.yml"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -35,8 +35,8 @@ storage:
   size: 10Gi
   # class_name: fast
 
-# There are no backups until you choose a repository: s3, gcs, azure, or a volume in the cluster.
-# backup: {{kind: volume, size: 30Gi}}
+# Backups go to a volume of twice storage.size, which does not survive this Kubernetes cluster. A bucket does:
+# backup: {{kind: gcs, bucket: acme-db}}
 
 # The size of each of the three instances. PostgreSQL's memory parameters are derived from it.
 # postgres: {{resources: {{cpu: 2, memory: 8Gi}}}}

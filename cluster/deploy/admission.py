@@ -25,13 +25,14 @@ QUOTA = re.compile(r"requested: (\S+), used: \S+, limited: (\S+)")
 def check(kubectl: Kubectl, wanted: Sequence[Object], applied: Collection[Key]) -> list[Problem]:
     """Return the refusals. `applied` has the objects that the apply creates or changes. Raises KubectlError."""
     accounts = {key.name for key in objects.live(kubectl, _of_kind(wanted, "ServiceAccount"))}
+    new_classes = {key.name for key in applied if key.kind == "PriorityClass"}
     workloads = [
         one
         for one in _of_kind(wanted, *CONTROLLERS)
         if one["spec"].get("replicas") != 0 and (one["kind"] != "Job" or objects.key(one) in applied)
     ]
     with ThreadPoolExecutor(THREADS) as threads:
-        answers = threads.map(lambda one: refusal(kubectl, pod_of(one, accounts)), workloads)
+        answers = threads.map(lambda one: refusal(kubectl, pod_of(one, accounts, new_classes)), workloads)
         by_workload = dict(zip(map(objects.key, workloads), answers, strict=True))
     stand_ins = {objects.key(one) for one in workloads if account_of(one) not in {"", "default", *accounts}}
     return judge(by_workload, applied, stand_ins)

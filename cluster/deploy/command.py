@@ -171,7 +171,7 @@ def how_to_connect(platform: Platform, installation: Installation) -> str:
     which = f" --namespace={installation.namespace} --name={shlex.quote(platform.name)}"
     lines.append(f"status: {_command('kube-flask status', installation)}{which}")
     if platform.backup.kind == "none":
-        lines.append("There are no backups: set backup.kind.")
+        lines.append("There are no backups, because backup.kind is none.")
     else:
         lines += ["", passphrase.reminder(kubectl, passphrase.secret_name(platform))]
     return "\n".join(lines)

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from cluster.deploy import objects
 from cluster.deploy.objects import Key, Object
 from cluster.operations.diagnosis import Problem
+from cluster.operations.stateful_sets import follows_data_volumes
 from cluster.volumes import number, size_change_error, size_of
 
 __all__ = ["problems"]
@@ -52,6 +53,7 @@ def _size(old: Object, new: Object) -> Problem | None:
     match new["metadata"]["labels"][COMPONENT]:
         case "backup":
             remedy = f"set backup.size to {had}"
+            remedy += ", unless you are about to run kube-flask grow" * follows_data_volumes(old)
         case "postgres-reader":
             remedy = f"set storage.size to {had}, or after kube-flask grow delete {key}, whose replicas are then cloned"
         case _:

@@ -365,7 +365,7 @@ def _review(verb: str, one: Object) -> dict[str, Any]:
     attributes = {
         "verb": verb,
         "group": one["apiVersion"].rpartition("/")[0],
-        "resource": re.sub("y$", "ie", one["kind"].lower()) + "s",
+        "resource": re.sub("s$", "se", re.sub("y$", "ie", one["kind"].lower())) + "s",
         "namespace": objects.key(one).namespace,
     }
     return {

@@ -44,7 +44,9 @@ def translate_services(draft: Draft) -> None:
                 "The chart's backups end in step 3. Step 4 deletes the volume with its dumps, so copy them."
             )
     else:
-        draft.notes.append("There are no backups until you set `backup`; see docs/how-to/backups.md.")
+        draft.notes.append(
+            "Backups go to a volume of twice storage.size; for a bucket or none, see docs/how-to/backups.md."
+        )
 
 
 def _storage(draft: Draft) -> None:

@@ -19,6 +19,7 @@ IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "Invali
 OTHER_ERRORS = ("CrashLoopBackOff", "CreateContainerConfigError", "CreateContainerError", "RunContainerError")
 NO_VOLUME = ("ProvisioningFailed", "FailedBinding", "ExternalProvisioning")
 """The reasons of a claim's events when it waits for storage, and not for its pod to be scheduled."""
+RESTORE_TEST = "restore-test"
 AGAIN = "run kube-flask synth, apply, and run this command again"
 
 
@@ -60,7 +61,7 @@ def diagnose(
         *_failing([one for one in pods if _owner(one) not in obsolete]),
     ]
     failed = [_name(job) for job in current if _condition(job, "Failed").get("status") == "True"]
-    if failed and not problems:
+    if failed and all(one.is_note for one in problems):
         what, command = f"{', '.join(failed)}: the Job has given up", f"{delete} job {' '.join(failed)}"
         return [_with_apply(Problem(what, "run it again", command), objects, kubectl)]
     return problems
@@ -90,9 +91,10 @@ def _without_volumes(
     # and deletes only those that still have no volume.
     part_of = sets[0]["metadata"]["labels"]["app.kubernetes.io/part-of"]
     selector = f"app.kubernetes.io/part-of={part_of},{COMPONENT} in ({','.join(stuck)},create-secret)"
+    size = "backup.size" if [*stuck] == ["backup"] else "storage.size"
     return Problem(
         f"{', '.join(stuck)}: no volume yet: {next(iter(stuck.values()))}",
-        "if storage.class_name or storage.size is wrong, correct it, run kube-flask synth, and start again",
+        f"if storage.class_name or {size} is wrong, correct it, run kube-flask synth, and start again",
         f"{delete} statefulsets,jobs -l {shlex.quote(selector)}",
     )
 
@@ -127,7 +129,10 @@ def _refused_pods(workloads: Sequence[Object], latest: Mapping[str, Object]) -> 
     for one in workloads:
         if message := _refusal(one, latest.get(one["metadata"]["uid"], {})):
             workload = f"{one['kind']}/{_name(one)}"
-            yield Problem(f"{_name(one)}: {message}", refusals.remedy(message), refused=workload)
+            waits = _component(one) == RESTORE_TEST and "exceeded quota" in message
+            yield Problem(
+                f"{_name(one)}: {message}", refusals.remedy(message), is_note=waits, refused=workload
+            )
 
 
 def _refusal(workload: Object, event: Object) -> str:
@@ -144,10 +149,17 @@ def _refusal(workload: Object, event: Object) -> str:
 
 
 def _failing(pods: Sequence[Object]) -> Iterator[Problem]:
-    """Report the pods that cannot start, together if they have the same cause."""
+    """Report the pods that cannot start, together if they have the same cause.
+
+    A restore test that waits for capacity is only a note, because the database does not need it.
+    """
     causes: dict[tuple[str, str], list[str]] = {}
     for pod in pods:
-        if cause := _cause(pod):
+        scheduled = _condition(pod, "PodScheduled")
+        if _component(pod) == RESTORE_TEST and scheduled.get("reason") == "Unschedulable":
+            what = f"{_name(pod)}: the restore test waits for capacity: {scheduled.get('message')}"
+            yield Problem(what, "add a node, or patch the resources of CronJob/restore-test", is_note=True)
+        elif cause := _cause(pod):
             causes.setdefault(cause, []).append(_name(pod))
     for (what, remedy), names in causes.items():
         yield Problem(f"{', '.join(names)}: {what}", remedy)

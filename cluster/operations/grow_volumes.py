@@ -3,7 +3,7 @@
 Kubernetes can expand a PersistentVolumeClaim in place, but the size in a StatefulSet is immutable, so the next
 `kubectl apply` with the new size would fail. The StatefulSet is therefore deleted without its pods and recreated with
 the new size. A ConfigMap holds a copy in between, so the command can be interrupted at any step and run again
-(`volumes.next_step`).
+(`volumes.next_step`). A backup volume whose size is derived from `storage.size` is enlarged in the same way.
 """
 
 import json
@@ -16,16 +16,18 @@ from rich.console import Console
 from cluster import volumes
 from cluster.kubectl import Kubectl
 from cluster.operations.installation import CONFIG_MAP, STATEFUL_SET, Installation, find
-from cluster.operations.stateful_sets import StatefulSet, allow_template
+from cluster.operations.stateful_sets import BACKUP, StatefulSet, allow_template, follows_data_volumes
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed, as_step_failure
 from cluster.steps import Step, run_steps
 from cluster.volumes import Claim, Template
 from cluster.waiting import WaitTimeout, wait_for
+from synth.settings.backup import default_size
 
 __all__ = ["ceiling_advice", "grow", "run"]
 
 POLL_S = 2.0
+MAX_PODS = 5
 STALL_TIMEOUT_S = 600.0
 """Give up after this long without a volume growing or the storage driver reporting anything new."""
 
@@ -62,14 +64,16 @@ def grow(installation: Installation, size: str, console: Console, logs: Path) ->
     """
     kubectl = installation.kubectl(Shell(logs / "preflight.log"), log_output=True)
     with as_step_failure(installation.cluster):
-        claims, finished = _preflight(installation, kubectl, size)
+        claims, is_replaced = _preflight(installation, kubectl, size)
+        targets = _targets(installation, kubectl, size)
+        finished = is_replaced and all(claim.has(wanted) for claim, wanted in targets)
         follow_up = _follow_up(installation, kubectl, size)
         if finished:
             allow_template(installation, kubectl, Template(size))
     if finished:
         console.print(f"every volume already has {size}, nothing was changed; {follow_up}", markup=False)
         return 0
-    _dry_run(kubectl, claims, size)
+    _dry_run(kubectl, targets)
     current = ", ".join(sorted({claim.capacity or claim.asked for claim in claims}))
     console.print(f"{installation}: {len(claims)} volumes, {current} -> {size}", markup=False, soft_wrap=True)
 
@@ -92,10 +96,9 @@ def grow(installation: Installation, size: str, console: Console, logs: Path) ->
 
 
 def _preflight(installation: Installation, kubectl: Kubectl, size: str) -> tuple[list[Claim], bool]:
-    """Check that the resize is possible. Return the claims, and whether there is nothing left to do."""
+    """Check that the resize is possible. Return the claims, and whether the StatefulSets have their sizes."""
     voting = StatefulSet(installation, kubectl)
-    live, saved = voting.live(), voting.saved()
-    stateful_set = live or saved
+    stateful_set = voting.live_or_saved()
     if stateful_set is None:
         raise StepFailed(f"kube-flask is not installed in {installation}")
     claims = _claims(kubectl, stateful_set)
@@ -103,10 +106,34 @@ def _preflight(installation: Installation, kubectl: Kubectl, size: str) -> tuple
     if message := volumes.resize_error(size, volumes.size_of(stateful_set), claims, fixed):
         raise StepFailed(message)
     try:
-        replaced = volumes.next_step(live, saved, Template(size)) is None
+        steps = [
+            volumes.next_step(one.live(), one.saved(), Template(wanted))
+            for one, wanted in _stateful_sets(installation, kubectl, size)
+        ]
     except LookupError as error:
         raise StepFailed(f"{error} in {installation}") from error
-    return claims, replaced and all(claim.has(size) for claim in claims)
+    return claims, not any(steps)
+
+
+def _stateful_sets(installation: Installation, kubectl: Kubectl, size: str) -> list[tuple[StatefulSet, str]]:
+    """Return each StatefulSet whose claim template follows `storage.size`, with its new size."""
+    backup = StatefulSet(installation, kubectl, BACKUP)
+    follower = [(backup, default_size(size))] if follows_data_volumes(backup.live_or_saved()) else []
+    return [(StatefulSet(installation, kubectl), size), *follower]
+
+
+def _targets(installation: Installation, kubectl: Kubectl, size: str) -> list[tuple[Claim, str]]:
+    """Return each claim with its new size. A backup volume that cannot expand must not keep the data from growing."""
+    found = []
+    for one, wanted in _stateful_sets(installation, kubectl, size):
+        claims = _claims(kubectl, one.live_or_saved())
+        if one.component != BACKUP or _can_expand(kubectl, claims):
+            found += [(claim, wanted) for claim in claims]
+    return found
+
+
+def _can_expand(kubectl: Kubectl, claims: list[Claim]) -> bool:
+    return all(claim.capacity for claim in claims) and not _classes_without_expansion(kubectl, claims)
 
 
 def _follow_up(installation: Installation, kubectl: Kubectl, size: str) -> str:
@@ -115,6 +142,10 @@ def _follow_up(installation: Installation, kubectl: Kubectl, size: str) -> str:
         f"add the size to your settings, because the next apply must match it:\n\n    storage: {{size: {size}}}"
         f"\n\nor pass --set storage.size={size}"
     ) + ceiling_advice(installation, kubectl, size)
+    for backup, wanted in _stateful_sets(installation, kubectl, size)[1:]:
+        claims = _claims(kubectl, backup.live_or_saved())
+        if not all(claim.has(wanted) for claim in claims) and not _can_expand(kubectl, claims):
+            text += f"\n\nThe backup volume {claims[0].name} cannot expand, and keeps its {claims[0].asked}."
     name = installation.named(f"{STATEFUL_SET}-reader")
     readers = _get(kubectl, "statefulset", name)
     if readers and volumes.number(volumes.size_of(readers)) != volumes.number(size):
@@ -142,7 +173,8 @@ def _claims(kubectl: Kubectl, stateful_set: Any) -> list[Claim]:
     """Return the claims of the StatefulSet's pods."""
     [template] = stateful_set["spec"]["volumeClaimTemplates"]
     prefix = f"{template['metadata']['name']}-{stateful_set['metadata']['name']}-"
-    names = [f"{prefix}{ordinal}" for ordinal in range(stateful_set["spec"]["replicas"])]
+    # A StatefulSet that is scaled to 0 keeps its claims, and kubectl lists every claim if it is given no name.
+    names = [f"{prefix}{ordinal}" for ordinal in range(stateful_set["spec"]["replicas"] or MAX_PODS)]
     found = _get(kubectl, "persistentvolumeclaims", *names) or {"items": []}
     return [volumes.claim_of(item) for item in found.get("items", [found])]
 
@@ -163,33 +195,36 @@ def _request_size(kubectl: Kubectl, claim: Claim, size: str, *options: str) -> N
     kubectl.run("patch", "persistentvolumeclaim", claim.name, "--type=merge", f"--patch={patch}", *options)
 
 
-def _smaller(claims: list[Claim], size: str) -> list[Claim]:
-    return [claim for claim in claims if volumes.number(claim.asked) < volumes.number(size)]
+def _smaller(targets: list[tuple[Claim, str]]) -> list[tuple[Claim, str]]:
+    return [(claim, size) for claim, size in targets if volumes.number(claim.asked) < volumes.number(size)]
 
 
-def _dry_run(kubectl: Kubectl, claims: list[Claim], size: str) -> None:
+def _dry_run(kubectl: Kubectl, targets: list[tuple[Claim, str]]) -> None:
     """Have the API server validate every patch before the first claim is changed. Raises StepFailed."""
-    for claim in _smaller(claims, size):
+    for claim, size in _smaller(targets):
         with as_step_failure(f"cannot resize {claim.name} to {size}, so nothing was changed"):
             _request_size(kubectl, claim, size, "--dry-run=server")
 
 
 def _expand_claims(shell: Shell, installation: Installation, kubectl: Kubectl, size: str) -> str:
-    claims = _claims(kubectl, StatefulSet(installation, kubectl).live_or_saved())
-    smaller = _smaller(claims, size)
-    for claim in smaller:
-        with as_step_failure(f"cannot resize {claim.name} to {size}"):
-            _request_size(kubectl, claim, size)
-    return f"requested {size} for {len(smaller)} of {len(claims)} claims"
+    targets = _targets(installation, kubectl, size)
+    smaller = _smaller(targets)
+    for claim, wanted in smaller:
+        with as_step_failure(f"cannot resize {claim.name} to {wanted}"):
+            _request_size(kubectl, claim, wanted)
+        if wanted != size:
+            shell.announce(f"the backup volume {claim.name} grows to {wanted}")
+    return f"requested more for {len(smaller)} of {len(targets)} claims"
 
 
 def _wait_for_resize(shell: Shell, installation: Installation, kubectl: Kubectl, size: str) -> str:
     """Wait until every volume has the size, showing each change of status. Raises StepFailed."""
-    stateful_set = StatefulSet(installation, kubectl).live_or_saved()
 
     def pending() -> dict[str, str]:
-        claims = _claims(kubectl, stateful_set)
-        return {claim.name: _resize_status(kubectl, claim) for claim in claims if not claim.has(size)}
+        targets = _targets(installation, kubectl, size)
+        return {
+            claim.name: _resize_status(kubectl, claim) for claim, wanted in targets if not claim.has(wanted)
+        }
 
     statuses = pending()
     while statuses:
@@ -219,7 +254,9 @@ def _resize_status(kubectl: Kubectl, claim: Claim) -> str:
 
 
 def _replace_stateful_set(shell: Shell, installation: Installation, kubectl: Kubectl, size: str) -> str:
-    """Recreate the StatefulSet with the new size while its pods keep running. Raises StepFailed."""
-    was_recreated = StatefulSet(installation, kubectl).replace(shell, Template(size))
+    """Recreate the StatefulSets with the new sizes while their pods keep running. Raises StepFailed."""
+    recreated = [
+        one.replace(shell, Template(wanted)) for one, wanted in _stateful_sets(installation, kubectl, size)
+    ]
     allow_template(installation, kubectl, Template(size))
-    return "recreated without restarting any pod" if was_recreated else "already up to date"
+    return "recreated without restarting any pod" if any(recreated) else "already up to date"

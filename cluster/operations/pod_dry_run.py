@@ -38,14 +38,19 @@ def account_of(workload: Object) -> str:
     return str(_template(workload)["spec"].get("serviceAccountName", ""))
 
 
-def pod_of(workload: Object, accounts: Collection[str]) -> dict[str, Any]:
-    """Return a pod like those of the workload. `accounts` are the ServiceAccounts that exist."""
+def pod_of(workload: Object, accounts: Collection[str], new_classes: Collection[str] = ()) -> dict[str, Any]:
+    """Return a pod like those of the workload.
+
+    `accounts` are the ServiceAccounts that exist, and `new_classes` the PriorityClasses that the apply will create.
+    """
     name, spec = workload["metadata"]["name"], workload["spec"]
     template = _template(workload)
     pod = dict(template["spec"])
     if account_of(workload) not in accounts:
         # The API server refuses a pod whose account is missing before any policy sees it.
         pod.pop("serviceAccountName", None)
+    if pod.get("priorityClassName") in new_classes:
+        del pod["priorityClassName"]
     claims = [one["metadata"]["name"] for one in spec.get("volumeClaimTemplates", ())]
     pod["volumes"] = [
         *pod.get("volumes", ()),

@@ -14,7 +14,8 @@ REMEDIES = {
         "set resources.cpu_limit under postgres, pgpool and todo"
     ),
     r"m(ax|in)imum memory|minimum cpu": "adjust `resources` under postgres, pgpool and todo to the LimitRange",
-    r"priority ?class": "set pods.priority_class under postgres, pgpool and todo to a permitted class",
+    r"priority ?class": "set pods.priority_class under postgres, pgpool and todo to a permitted class, "
+    "and patch it into CronJob/restore-test",
     r"\b(registry|registries|repo|repos)\b": "set images.registry to a permitted registry",
     r"\blabels?\b": "set pods.labels under postgres, pgpool and todo",
     r"\bannotations?\b": "set pods.annotations under postgres, pgpool and todo",

@@ -12,9 +12,11 @@ from cluster.kubectl import Kubectl
 from cluster.operations.installation import CONFIG_MAP, SAVED_STATEFUL_SET, STATEFUL_SET, Installation
 from cluster.shell import Shell, StepFailed
 from cluster.volumes import Template
+from synth.settings.backup import SIZE_FOLLOWS
 
-__all__ = ["StatefulSet", "allow_template"]
+__all__ = ["BACKUP", "StatefulSet", "allow_template", "follows_data_volumes"]
 
+BACKUP = "backup"
 KEY = "statefulset.json"
 GUARDED_SIZE, GUARDED_CLASS = "kube-flask/storage-size", "kube-flask/storage-class"
 MAX_REPLACE_STEPS = 20
@@ -94,6 +96,11 @@ class StatefulSet:
                 kubectl.run("patch", "statefulset", self.name, "--type=json", f"--patch={json.dumps(patch)}")
             case "clean-up":
                 kubectl.run("delete", "configmap", self._copy, "--ignore-not-found")
+
+
+def follows_data_volumes(stateful_set: Any) -> bool:
+    """Return whether this is the backup repository's StatefulSet, and its size is derived from `storage.size`."""
+    return bool(stateful_set) and SIZE_FOLLOWS in stateful_set["metadata"].get("annotations", {})
 
 
 def allow_template(installation: Installation, kubectl: Kubectl, template: Template) -> None:

@@ -19,7 +19,7 @@ from cluster import volumes
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.grow_volumes import ceiling_advice
 from cluster.operations.installation import STATEFUL_SET, Installation, find
-from cluster.operations.stateful_sets import StatefulSet, allow_template
+from cluster.operations.stateful_sets import BACKUP, StatefulSet, allow_template, follows_data_volumes
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed, as_step_failure
 from cluster.signals import interrupted_by_signals, signals_deferred
@@ -35,10 +35,10 @@ from cluster.storage_class.decisions import (
 from cluster.storage_class.observe import READERS, claim_name, in_pod, observe, used_bytes
 from cluster.storage_class.trial import Group, Trial, volumes_of
 from cluster.volumes import Template, number, template_of
+from synth.settings.backup import default_size
 
 __all__ = ["run"]
 
-BACKUP = "backup"
 CLASS_NAME = re.compile(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?")
 POLL_S = 3.0
 STALL_TIMEOUT_S = 600.0
@@ -125,10 +125,14 @@ class Move:
     def _final_template(self, one: StatefulSet, found: Any) -> Template:
         """Return the template that the user's new settings generate."""
         # An interrupted run may have given a new size to the voting instances only.
-        sized = replace(one, component=STATEFUL_SET).live_or_saved() if one.component == READERS else found
-        template = template_of(sized)
-        size = self.size if one.component != BACKUP else None
-        return Template(size or template.configured_size or template.size, self.storage_class)
+        if one.component == BACKUP and not follows_data_volumes(found):
+            return Template(template_of(found).size, self.storage_class)
+        voting = (
+            found if one.component == STATEFUL_SET else replace(one, component=STATEFUL_SET).live_or_saved()
+        )
+        template = template_of(voting)
+        size = self.size or template.configured_size or template.size
+        return Template(default_size(size) if one.component == BACKUP else size, self.storage_class)
 
     def _moving_template(self, one: StatefulSet, found: Any, now: Observation) -> Template:
         """Return the template from which new claims are created. It never shrinks while an old claim is left."""

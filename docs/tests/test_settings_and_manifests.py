@@ -75,11 +75,8 @@ def fragments() -> list[str]:
 
 @pytest.mark.parametrize("fragment", fragments())
 def test_every_settings_example_is_valid(fragment: str, tmp_path: Path) -> None:
-    """Each example is loaded with backups enabled, because the restore examples require them."""
-    files = [tmp_path / "my.yaml", tmp_path / "more.yaml"]
-    for file, text in zip(files, ("backup: {kind: volume}", fragment), strict=True):
-        file.write_text(text)
-    assert load(None, files) != Settings()
+    (tmp_path / "my.yaml").write_text(fragment)
+    assert load(None, tmp_path / "my.yaml") != Settings()
 
 
 def test_no_example_overwrites_the_registry_from_the_readme() -> None:

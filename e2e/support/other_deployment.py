@@ -18,7 +18,10 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
 SMALL = ("--preset=single-node", "--set=todo.enabled=false", "--set=backup.kind=none")
-GUARDS = "validatingwebhookconfigurations,validatingadmissionpolicies,validatingadmissionpolicybindings"
+GUARDS = (
+    "validatingwebhookconfigurations,validatingadmissionpolicies,validatingadmissionpolicybindings,"
+    "priorityclasses"
+)
 """The kinds of a deployment's cluster-scoped objects, for kubectl."""
 IN_FIRST_POD = ("exec", "postgres-0", "--container=postgres", "--")
 

@@ -22,13 +22,14 @@ from synth.constructs.values import named_port
 from synth.constructs.volume_growth import claim_rule
 from synth.constructs.volumes import config_volume, empty_dir, mount, tmp_volume
 from synth.settings import Settings
+from synth.settings.backup import SIZE_FOLLOWS
 
 __all__ = ["add_backup_repository"]
 
 
 def add_backup_repository(chart: Construct, settings: Settings) -> None:
     """Add the repository's Service and StatefulSet, if this deployment has its own backup volume."""
-    if settings.backup.kind != "volume" or settings.backup.namespace:
+    if not settings.backup.has_own_volume:
         return
     ports = {"store": PORT}
     service = k8s.ServiceSpec(
@@ -67,10 +68,10 @@ def add_backup_repository(chart: Construct, settings: Settings) -> None:
             tmp_volume(),
         ],
         pods=settings.postgres.pods,
-        service_account=NAME if settings.backup.max_size else None,
+        service_account=NAME if settings.backup_max_size else None,
         may_have_had_account=True,
     )
-    if settings.backup.max_size:
+    if settings.backup_max_size:
         _add_service_account(Construct(chart, "store-growth"), settings)
     spec = k8s.StatefulSetSpec(
         service_name=settings.named(NAME),
@@ -81,7 +82,7 @@ def add_backup_repository(chart: Construct, settings: Settings) -> None:
             when_deleted="Retain", when_scaled="Retain"
         ),
         volume_claim_templates=[
-            volume_claim_template("store", settings.backup.size, settings.storage.class_name)
+            volume_claim_template("store", settings.backup_size, settings.storage.class_name)
         ],
         template=k8s.PodTemplateSpec(
             metadata=pod_metadata(
@@ -90,7 +91,17 @@ def add_backup_repository(chart: Construct, settings: Settings) -> None:
             spec=pod,
         ),
     )
-    add_stateful_set(chart, "store", object_metadata(settings, NAME), spec)
+    add_stateful_set(chart, "store", _metadata(settings), spec)
+
+
+def _metadata(settings: Settings) -> k8s.ObjectMeta:
+    """Mark a size that follows `storage.size`, so that `kube-flask grow` changes both claim templates."""
+    own = object_metadata(settings, NAME)
+    annotations = {
+        **(own.annotations or {}),
+        **({} if settings.backup.size else {SIZE_FOLLOWS: "storage.size"}),
+    }
+    return k8s.ObjectMeta(name=own.name, namespace=own.namespace, labels=own.labels, annotations=annotations)
 
 
 def _add_service_account(chart: Construct, settings: Settings) -> None:

@@ -1,4 +1,4 @@
-"""The objects that need cluster-wide permissions: the Namespace and the admission policies that protect it."""
+"""The objects that need cluster-wide permissions: the Namespace, the admission policies and a PriorityClass."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from synth.constructs.admission.secret_copies import add_secret_copies_policy
 from synth.constructs.admission.unreachable_pods import add_unreachable_pods_policies
 from synth.constructs.admission.volume_growth import add_volume_growth_policies
 from synth.constructs.metadata import namespace_labels, platform_annotation
+from synth.constructs.restore_test import add_priority_class
 from synth.settings import Settings
 
 __all__ = ["add_namespace", "add_policies_without_namespace"]
@@ -37,6 +38,7 @@ def add_namespace(chart: Construct, settings: Settings) -> None:
     add_one_platform_policy(chart, settings)
     add_namespace_deletion_policy(chart, settings)
     _add_agent_policies(chart, settings)
+    add_priority_class(chart, settings)
 
 
 def add_policies_without_namespace(chart: Construct, settings: Settings) -> None:
@@ -45,6 +47,7 @@ def add_policies_without_namespace(chart: Construct, settings: Settings) -> None
         add_immutable_settings_policies(chart, settings)
         add_one_platform_policy(chart, settings, has_namespace=False)
         _add_agent_policies(chart, settings)
+        add_priority_class(chart, settings)
 
 
 def _add_agent_policies(chart: Construct, settings: Settings) -> None:

@@ -19,6 +19,7 @@ __all__ = ["AddPart", "PartsConstruct", "as_usage_error", "fit_to_chart"]
 AddPart = Callable[[Construct, Settings], None]
 CLUSTER_SCOPED = (
     "Namespace",
+    "PriorityClass",
     "ValidatingAdmissionPolicy",
     "ValidatingAdmissionPolicyBinding",
     "ValidatingWebhookConfiguration",

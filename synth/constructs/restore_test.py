@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
 from cdk8s import ApiObject, JsonPatch
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
 from synth.constructs import agent_config
+from synth.constructs.admission.policy import cluster_metadata
 from synth.constructs.backup_config import backup_mounts, backup_volumes
 from synth.constructs.metadata import object_metadata, pod_metadata
 from synth.constructs.pod import CONFIG_DIR, POD_NAME, SECRETS_DIR, container_resources, pod_spec
@@ -24,9 +26,9 @@ from synth.constructs.volumes import (
     tmp_volume,
 )
 from synth.settings import Settings
-from synth.settings.quantity import memory_bytes
+from synth.settings.quantity import cpu_cores, memory_bytes
 
-__all__ = ["add_restore_test"]
+__all__ = ["add_priority_class", "add_restore_test"]
 
 NAME = "restore-test"
 SECRET_KEYS = ("read-token", "peer-token")
@@ -38,11 +40,37 @@ DAY_S, BYTES_PER_DAY = 24 * 3600, 500 << 30
 KEPT_S = 3600
 """How long a finished Job keeps its log and its volume. The usual alert KubeJobFailed needs 15 minutes to fire."""
 DATA = "/var/lib/postgresql"
+CPU = "100m"
+"""The CPU request, which is also the pod's weight on a busy node. On an idle node, it uses more."""
+PRIORITY = -1
+"""Below that of a pod without a class. Cluster Autoscaler adds no node for a pod below -10."""
 IGNORE_EVICTIONS = k8s.PodFailurePolicyRule(
     action="Ignore",
     on_pod_conditions=[k8s.PodFailurePolicyOnPodConditionsPattern(type="DisruptionTarget", status="True")],
 )
-"""A drain or an autoscaler says nothing about the backups, so the test starts again until the Job's deadline."""
+"""A drain or a preemption says nothing about the backups, so the test starts again until the Job's deadline."""
+
+
+def add_priority_class(chart: Construct, settings: Settings) -> None:
+    """Add the class with which the test's pod gives way to every other pod.
+
+    On a full cluster, the pending pod would otherwise take the capacity of the next instance that restarts.
+    """
+    if name := _priority_class(settings):
+        own = cluster_metadata(settings, NAME)
+        k8s.KubePriorityClass(
+            chart,
+            "restore-test-priority",
+            metadata=k8s.ObjectMeta(name=name, labels=own.labels, annotations=own.annotations),
+            value=PRIORITY,
+            preemption_policy="Never",
+        )
+
+
+def _priority_class(settings: Settings) -> str:
+    """Return the class's name, or "" without one. It must not begin with `system-`, as a namespace may."""
+    has_class = settings.cluster_scoped and settings.backup.kind != "none"
+    return ".".join(filter(None, (NAME, settings.namespace, settings.name))) if has_class else ""
 
 
 def add_restore_test(chart: Construct, settings: Settings) -> None:
@@ -52,13 +80,15 @@ def add_restore_test(chart: Construct, settings: Settings) -> None:
     """
     if settings.backup.kind == "none":
         return
+    # The restored server has an instance's shared_buffers, and so needs its memory.
+    resources = settings.postgres.resources
     container = k8s.Container(
         name=NAME,
         image=settings.image("postgres"),
         image_pull_policy=settings.images.pulled,
         command=["ha", "prove"],
         env=[POD_NAME],
-        resources=container_resources(settings.postgres.resources),
+        resources=container_resources(replace(resources, cpu=min(CPU, resources.cpu, key=cpu_cores))),
         security_context=CONTAINER_SECURITY_CONTEXT,
         volume_mounts=[
             mount("scratch", DATA),
@@ -84,7 +114,8 @@ def add_restore_test(chart: Construct, settings: Settings) -> None:
             tmp_volume(INSTANCE_TMP_SIZE),
             empty_dir("shm", "64Mi"),
         ],
-        pods=settings.postgres.pods,
+        # With the instances' priority class, the test would preempt pooler and application pods.
+        pods=replace(settings.postgres.pods, priority_class=_priority_class(settings)),
         restart_policy="Never",
     )
     template = k8s.PodTemplateSpec(metadata=pod_metadata(settings, NAME, settings.postgres.pods), spec=pod)

@@ -34,7 +34,7 @@ def growth_file(settings: Settings) -> dict[str, str]:
     if size := settings.storage.max_size:
         wal_bytes = derived_parameters.usual_wal_mb(settings) << 20
         volumes["data"] = policy("storage.max_size", size) | {"wal_bytes": wal_bytes}
-    if size := settings.backup.max_size:
+    if size := settings.backup_max_size:
         volumes["backup"] = policy("backup.max_size", size)
     return {"growth.json": json.dumps(volumes, indent=2) + "\n"} if volumes else {}
 

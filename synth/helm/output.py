@@ -122,7 +122,7 @@ def _index(settings: Settings, manifests: Mapping[str, bytes]) -> dict[str, Any]
 def _about_backups(settings: Settings) -> str:
     """Return the paragraph of the chart's notes about backups."""
     if settings.backup.kind == "none":
-        return "There are no backups: set backup.kind in my.yaml."
+        return "There are no backups, because backup.kind is none."
     return passphrase.reminder(f"kubectl -n {NAMESPACE}", passphrase.secret_name(settings))
 
 

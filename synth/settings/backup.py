@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Sequence
 from dataclasses import field
@@ -15,7 +16,6 @@ from synth.settings.value_types import (
     Annotation,
     IntRange,
     LabelName,
-    Memory,
     MemoryOrNone,
     Text,
     group,
@@ -26,9 +26,11 @@ from synth.settings.value_types import (
 __all__ = [
     "NEEDS_KIND",
     "OBJECT_STORAGE",
+    "SIZE_FOLLOWS",
     "Backup",
     "Restore",
     "amazon_region",
+    "default_size",
     "is_amazon",
     "unused_settings",
 ]
@@ -49,6 +51,8 @@ CLOCK = re.compile(r"([0-9]{1,2}[./][0-9]{1,2}[./][0-9]{4})? *([0-9]{1,2}:[0-9]{
 """Matches a time without a date or with a non-ISO date, so that it is not mistaken for a restore point's name."""
 OBJECT_STORAGE = ("s3", "gcs", "azure")
 SCHEDULE = ("keep_d", "every_h", "full_every_d", "lose_at_most_s", "test_every_d")
+SIZE_FOLLOWS = "kube-flask/size-follows"
+"""An annotation of the backup repository's StatefulSet while `backup.size` is not set."""
 NEEDS_KIND = (
     "has no effect while backup.kind is none; set backup.kind to volume, s3, gcs or azure, or remove this"
 )
@@ -59,6 +63,11 @@ def unused_settings(kind: str) -> tuple[str, ...]:
     if kind == "none":
         return (*SCHEDULE, "size", "max_size", "identity")
     return ("size", "max_size") if kind in OBJECT_STORAGE else ()
+
+
+def default_size(data_size: str) -> str:
+    """Return the size of the backup volume for data volumes of this size: twice as much, in whole Gi."""
+    return f"{math.ceil(2 * memory_bytes(data_size) / 2**30)}Gi"
 
 
 def is_amazon(endpoint: str) -> bool:
@@ -131,7 +140,7 @@ class Backup:
     Changing an interval or `keep_d` restarts no pod; changing `lose_at_most_s` or the repository does.
     """
 
-    kind: Literal["none", "volume", "s3", "gcs", "azure"] = "none"
+    kind: Literal["none", "volume", "s3", "gcs", "azure"] = "volume"
     """The backup repository; `none` disables backups.
     A `volume` is in this Kubernetes cluster, and is lost with it.
     """
@@ -150,8 +159,9 @@ class Backup:
     docs/how-to/backups.md."""
     identity: dict[LabelName, Annotation] = field(default_factory=dict)
     """Annotations of the ServiceAccount `postgres` for workload identity (IRSA). A change restarts the instances."""
-    size: Memory = "20Gi"
-    """Size of the backup volume, for kind `volume`."""
+    size: MemoryOrNone = ""
+    """Size of the backup volume, for kind `volume`. If empty, it is twice `storage.size`, and `kube-flask grow`
+    enlarges it with the data volumes."""
     namespace: Annotated[str, name("a namespace", optional=True)] = ""
     """For kind `volume`: the namespace of another deployment whose backup volume to use.
     If empty, this deployment gets its own volume.
@@ -180,8 +190,8 @@ class Backup:
     service: Annotated[str, Text(SERVICE, "backup or NAME-backup", optional=True)] = ""
     """With `namespace`: the Service of that deployment's backup volume, if its `name` differs from this one's."""
     max_size: MemoryOrNone = ""
-    """If set, the backup volume grows automatically from `size` up to this size. Adding or removing it restarts the
-    backup pod."""
+    """If set, the backup volume grows automatically from `size` up to this size. If both are empty, it is twice
+    `storage.max_size`. Adding or removing the ceiling restarts the backup pod."""
 
     def __post_init__(self) -> None:
         self._check_location()
@@ -195,9 +205,12 @@ class Backup:
                 require(self.is_default(setting, getattr(self, setting)), setting, NEEDS_KIND)
         if self.max_size:
             why = "applies only to this deployment's own backup volume; remove it"
-            require(self.kind == "volume" and not self.namespace, "max_size", why)
-            why = f"is {self.max_size}, less than backup.size ({self.size}); raise it, or remove it"
-            require(memory_bytes(self.max_size) >= memory_bytes(self.size), "max_size", why)
+            require(self.has_own_volume, "max_size", why)
+
+    @property
+    def has_own_volume(self) -> bool:
+        """Whether the repository is a volume of this deployment."""
+        return self.kind == "volume" and not self.namespace
 
     @classmethod
     def is_default(cls, setting: str, value: object) -> bool:

@@ -78,7 +78,7 @@ def _rules(settings: Settings) -> list[tuple[str, bool, str]]:
         ),
         (
             "network.copies",
-            backup.kind != "volume" or bool(backup.namespace),
+            not backup.has_own_volume,
             "has no effect unless this deployment has its own backup volume (backup.kind: volume)",
         ),
         (

@@ -130,10 +130,7 @@ def _validated(given: Mapping[str, SourcedValue], say: Callable[[str], object]) 
     """Build the settings from values by dotted name, and warn. Raises InvalidSetting for the first error."""
     for name in sorted(RETIRED.keys() & given.keys()):
         say(f"{given[name].source}: {name} is ignored: {RETIRED[name]}; remove it")
-    try:
-        given = without_unused_backup_settings(given, say)
-    except SettingsError as error:
-        raise _usage_error(error, given) from None
+    given = without_unused_backup_settings(given, say)
     written, given = given, with_implied_defaults(without_unusable_preset_values(given))
     settings = _build(given) if POOLED_CLIENTS in given else _with_pooled_clients(given, say)
     _warn_of_short_monitor_interval(settings, given, say)

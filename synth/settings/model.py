@@ -10,7 +10,7 @@ from dataclasses import field
 from typing import Annotated, Literal
 
 from synth.settings import derive, parameters, pg_hba
-from synth.settings.backup import Backup, Restore
+from synth.settings.backup import Backup, Restore, default_size
 from synth.settings.databases import Database, DatabaseName, Login, Role, RoleName, logins, validate_databases
 from synth.settings.extensions import preload_error
 from synth.settings.failpoints import Failpoints
@@ -23,7 +23,7 @@ from synth.settings.patches import Patches, entries, pod_patch, value_at
 from synth.settings.pgpool import Pgpool
 from synth.settings.pods import Pods, Resources, Toleration
 from synth.settings.postgres import Postgres, Readers, Storage
-from synth.settings.quantity import memory_mb
+from synth.settings.quantity import memory_bytes, memory_mb
 from synth.settings.reachability import require_reachable
 from synth.settings.role_secret_names import check_role_secret_names
 from synth.settings.site import Site
@@ -75,8 +75,8 @@ class Settings:
     namespace: Annotated[str, label("a namespace")] = "kube-flask"
     """The namespace of all objects."""
     cluster_scoped: Flag = True
-    """If false, the Namespace and the admission policies are omitted, for users without cluster-wide permissions. The
-    namespace must then exist; see docs/how-to/delivery.md."""
+    """If false, the Namespace, the admission policies and the restore test's PriorityClass are omitted, for users
+    without cluster-wide permissions. The namespace must then exist; see docs/how-to/delivery.md."""
     cluster: Annotated[str, label("the database cluster")] = "kube-flask"
     """Name of the database cluster in repmgr and the agents."""
     secret: Annotated[str, object_name("a Secret")] = "kube-flask"
@@ -146,6 +146,9 @@ class Settings:
         for part, ceiling in {"storage": self.storage.max_size, "backup": self.backup.max_size}.items():
             why = "needs an admission policy, which `cluster_scoped: false` omits; remove one of the two"
             require(self.cluster_scoped or not ceiling, f"{part}.max_size", why)
+        if ceiling := self.backup.max_size:
+            why = f"is {ceiling}, less than backup.size ({self.backup_size}); raise it, or remove it"
+            require(memory_bytes(ceiling) >= memory_bytes(self.backup_size), "backup.max_size", why)
         self.site.check(self.backup)
         self.restore.check_purpose(self.copied_roles, self.client_addresses)
         self.monitoring.check(self.databases)
@@ -177,6 +180,17 @@ class Settings:
         self._check_io_method()
         self._check_pgbouncer()
         self._check_todo()
+
+    @property
+    def backup_size(self) -> str:
+        """The size with which the backup volume is created."""
+        return self.backup.size or default_size(self.storage.size)
+
+    @property
+    def backup_max_size(self) -> str:
+        """The size up to which this deployment's backup volume grows; empty if it does not."""
+        follows = self.backup.has_own_volume and not self.backup.size and self.storage.max_size
+        return self.backup.max_size or (default_size(self.storage.max_size) if follows else "")
 
     @property
     def copied_roles(self) -> list[str]:

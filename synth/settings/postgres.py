@@ -75,7 +75,8 @@ class Storage:
 class Postgres:
     """The PostgreSQL instances.
 
-    The backup, restore-test, certificates and create-secret pods also use the settings under `postgres.pods`.
+    The backup, restore-test, certificates and create-secret pods also use the settings under `postgres.pods`, except
+    that the restore test ignores `priority_class`.
     """
 
     nodes: Number = 3

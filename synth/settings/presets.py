@@ -29,12 +29,17 @@ SMALL: dict[str, Any] = {
     },
 }
 PRESETS: dict[str, dict[str, Any]] = {
-    # Three worker nodes on one machine: the default topology with small requests. Backups are enabled only here,
-    # because a single 2-core node cannot also fit the backup pod and the weekly restore test.
-    "kind": {**SMALL, "backup": {"kind": "volume", "size": "5Gi"}},
+    # Three worker nodes on one machine: the default topology with small requests. Existing clusters have a backup
+    # volume of this size, which is immutable.
+    "kind": {**SMALL, "backup": {"size": "5Gi"}},
     # Docker Desktop or minikube: all pods on one node. Failover works for processes and pods, but the node is a single
     # point of failure, and draining it never finishes because the PodDisruptionBudget keeps two instances running.
-    "single-node": {**SMALL, "anti_affinity": "soft"},
+    # The demo application requests less, so that a rollout fits on 2 cores beside the backup repository.
+    "single-node": {
+        **SMALL,
+        "anti_affinity": "soft",
+        "todo": {**SMALL["todo"], "resources": {**SMALL["todo"]["resources"], "cpu": "40m"}},
+    },
     # Nodes with 2 cores and 8 GiB (e2-standard-2, the default of `python -m cluster up --on gke`), of which GKE leaves
     # 1.6 cores to pods. A node fits one postgres and one pgpool pod, or one pgpool pod, the todo pods and a chaos run's
     # clients. A rollout's surge pods fit on the fourth node.

@@ -8,6 +8,7 @@ import pytest
 
 from synth.constructs.backup_config import ha_json_section, keys
 from synth.settings.load import UsageError, load
+from synth.settings.presets import PRESETS
 
 LINEAGE = "20261218-210405-3f9c"
 S3 = "backup: {kind: s3, bucket: acme-db, endpoint: s3.eu-central-1.amazonaws.com}"
@@ -18,9 +19,31 @@ def given(folder: Path, text: str) -> Path:
     return folder / "my.yaml"
 
 
-def test_backups_are_disabled_by_default() -> None:
-    assert load().backup.kind == "none"
-    assert load().restore.lineage == ""
+@pytest.mark.parametrize("preset", [None, *PRESETS])
+def test_backups_go_to_a_volume_by_default(preset: str | None) -> None:
+    said: list[str] = []
+    assert load(preset, say=said.append).backup.has_own_volume
+    assert said == []
+
+
+@pytest.mark.parametrize(
+    ("sets", "sizes"),
+    [
+        ([], ("20Gi", "")),
+        (["storage.size=2Ti"], ("4096Gi", "")),
+        (["storage.size=10G"], ("19Gi", "")),
+        (["storage.size=100Gi", "storage.max_size=1Ti"], ("200Gi", "2048Gi")),
+        (["storage.max_size=1Ti", "backup.max_size=3Ti"], ("20Gi", "3Ti")),
+        (["storage.max_size=1Ti", "backup.size=5Ti"], ("5Ti", "")),
+        (["storage.max_size=1Ti", "backup.kind=none"], ("20Gi", "")),
+        (["storage.max_size=1Ti", "backup.namespace=source"], ("20Gi", "")),
+    ],
+)
+def test_the_backup_volume_is_sized_from_the_data_volumes(sets: list[str], sizes: tuple[str, str]) -> None:
+    said: list[str] = []
+    settings = load(sets=sets, say=said.append)
+    assert (settings.backup_size, settings.backup_max_size) == sizes
+    assert [line for line in said if "backup." in line] == []
 
 
 @pytest.mark.parametrize(
@@ -45,7 +68,11 @@ def test_a_recovery_target_is_a_timestamp_or_a_name(tmp_path: Path, at: str, mea
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (f"restore: {{lineage: {LINEAGE}}}", "restore.lineage requires the `backup` settings"),
+        (
+            "backup: {kind: none}\nrestore: {lineage: current}",
+            "restore.lineage requires the `backup` settings",
+        ),
+        ("backup: {max_size: 15Gi}", "backup.max_size is 15Gi, less than backup.size (20Gi)"),
         ("restore: {at: before-the-drop}", "restore.at requires restore.lineage, which `ha backups` shows"),
         ("restore: {lineage: mine}", "restore.lineage is 'mine'; write a lineage that `ha backups` shows"),
         (
@@ -83,7 +110,7 @@ def test_a_recovery_target_is_a_timestamp_or_a_name(tmp_path: Path, at: str, mea
         ),
         (
             "backup: {credentials: keys}",
-            "backup.credentials applies only to s3, gcs or azure, but kind is none",
+            "backup.credentials applies only to s3, gcs or azure, but kind is volume",
         ),
         (f"{S3[:-1]}, namespace: shop}}", "backup.namespace applies only to volume, but kind is s3"),
         (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from synth.settings import Backup, SettingsError
-from synth.settings.load import UsageError, load
+from synth.settings.load import load
 from synth.settings.warnings.backup import backup_notes
 
 VOLUME = "backup.kind=volume"
@@ -16,17 +16,9 @@ COPY = [VOLUME, "backup.namespace=kube-flask"]
 RESTORE = "restore.lineage=20261218-210405-3f9c"
 
 
-@pytest.mark.parametrize(
-    "setting", ["backup.keep_d=30", "backup.keep_d=14", "backup.size=1Ti", "backup.test_every_d=0", IDENTITY]
-)
-def test_a_backup_setting_without_a_kind_is_refused(setting):
-    with pytest.raises(UsageError, match=r"--set: backup\.\w+ has no effect while backup\.kind is none"):
-        load(sets=[setting])
-
-
-def test_the_model_refuses_it_too():
+def test_the_model_refuses_a_schedule_without_backups():
     with pytest.raises(SettingsError, match="has no effect"):
-        Backup(every_h=6)
+        Backup(kind="none", every_h=6)
 
 
 @pytest.mark.parametrize(
@@ -49,7 +41,7 @@ def test_a_chosen_kind_overrides_the_settings_that_it_does_not_use(preset, sets,
 @pytest.mark.parametrize(
     ("sets", "note"),
     [
-        ([VOLUME, "storage.size=2Ti"], "backup.size is 20Gi for a database volume of 2Ti"),
+        (["backup.size=20Gi", "storage.size=2Ti"], "backup.size is 20Gi for a database volume of 2Ti"),
         ([VOLUME, RESTORE], "restore.lineage is read from this deployment's own backup volume"),
         ([*COPY, "name=again"], "backup.namespace points at this deployment itself"),
         ([*COPY, "namespace=again", "backup.size=1Ti"], "backup.size has no effect"),

@@ -1,4 +1,4 @@
-"""Backups in the manifests: absent by default, and consistent across all objects when enabled."""
+"""Backups in the manifests: consistent across all objects, and absent with `backup.kind: none`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from cluster.operations.stateful_sets import follows_data_volumes
 from ha.backup.repository_config import MOUNTED, PASSPHRASE
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
@@ -35,7 +36,8 @@ def agents(*sets: str) -> AgentSettings:
     return AgentSettings.parse(ha_json(load(sets=list(sets))), Secrets(), "postgres-0")
 
 
-def test_the_default_manifests_do_not_mention_backups(release: Platform) -> None:
+def test_manifests_without_backups_do_not_mention_them() -> None:
+    release = synthesized("backup.kind=none")
     # The NetworkPolicies and the certificate's names are the same whichever pods exist. The inventory lists the former.
     scripts = release.one("ConfigMap", "create-secret")
     others = [
@@ -46,7 +48,8 @@ def test_the_default_manifests_do_not_mention_backups(release: Platform) -> None
     # So is the Job's code, which knows the passphrase's name.
     others += [text for name, text in scripts["data"].items() if not name.endswith(".py")]
     assert "backup" not in str(others).replace('"name": "kube-flask-backup"', "")
-    assert agents().backup.on is False
+    assert not release.of_kind("PriorityClass")
+    assert agents("backup.kind=none").backup.on is False
 
 
 @pytest.mark.parametrize("version", ["1.33", "1.37"])
@@ -91,6 +94,32 @@ def test_the_restore_test_runs_weekly_on_its_own_volume(volume: Docs) -> None:
     (scratch,) = (each["ephemeral"] for each in pod["volumes"] if each["name"] == "scratch")
     servers = one(volume, "StatefulSet", "postgres")["spec"]["volumeClaimTemplates"][0]["spec"]
     assert scratch["volumeClaimTemplate"]["spec"]["resources"] == servers["resources"]
+
+
+def test_only_a_derived_size_is_marked_for_grow(volume: Docs, release: Platform) -> None:
+    assert [follows_data_volumes(one(docs, "StatefulSet", "backup")) for docs in (release.docs, volume)] == [
+        True,
+        False,
+    ]
+
+
+def restore_test_pod(docs: Docs) -> dict[str, Any]:
+    return dict(one(docs, "CronJob", "restore-test")["spec"]["jobTemplate"]["spec"]["template"]["spec"])
+
+
+def test_the_restore_test_gives_way_to_every_other_pod(platform: Platform) -> None:
+    pod = restore_test_pod(platform.docs)
+    own = platform.one("PriorityClass", pod["priorityClassName"])
+    assert (own["value"], own["preemptionPolicy"]) == (-1, "Never")
+    instance = platform.pod("postgres").container["resources"]
+    assert pod["containers"][0]["resources"] == instance | {
+        "requests": instance["requests"] | {"cpu": "100m"}
+    }
+
+
+def test_without_cluster_wide_rights_the_restore_test_has_no_priority() -> None:
+    docs = synthesized("cluster_scoped=false", "postgres.pods.priority_class=databases").docs
+    assert "priorityClassName" not in restore_test_pod(docs)
 
 
 def test_the_restore_test_of_a_large_volume_has_more_time(volume: Docs) -> None:

@@ -34,7 +34,7 @@ IN_ONE_ZONE = {"node_selector": {"topology.kubernetes.io/zone": "a"}}
             {"zones": "soft"},
         ),
         (
-            {"network": {"policies": "all", "copies": ["staging"]}},
+            {"network": {"policies": "all", "copies": ["staging"]}, "backup.kind": "none"},
             "network.copies has no effect",
             {"backup.kind": "volume"},
         ),

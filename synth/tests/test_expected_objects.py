@@ -155,7 +155,7 @@ def test_only_a_refusal_by_rbac_is_no_problem(release):
     [problem] = status(
         release, errors={"cronjob": 'error: the server doesn\'t have a resource type "cronjob"'}
     )
-    assert problem.what == "missing: CronJob certificates"
+    assert problem.what == "missing: CronJob certificates, CronJob restore-test"
     with pytest.raises(KubectlError):
         status(release, errors={"role": "Unable to connect to the server"})
 

@@ -72,7 +72,9 @@ def test_objects_come_after_what_they_need(store, before, after):
 
 def test_only_namespaced_objects_have_the_charts_namespace(store):
     for doc in store.docs:
-        is_global = doc["kind"] == "Namespace" or doc["apiVersion"].startswith("admissionregistration")
+        is_global = doc["kind"] == "Namespace" or doc["apiVersion"].startswith(
+            ("admissionregistration", "scheduling")
+        )
         assert doc["metadata"].get("namespace") == (None if is_global else "store"), doc["kind"]
 
 

@@ -197,6 +197,7 @@ def test_no_secret_is_in_any_file(platform: Platform) -> None:
 
 CLUSTER_WIDE = {
     "Namespace",
+    "PriorityClass",
     "ValidatingWebhookConfiguration",
     "ValidatingAdmissionPolicy",
     "ValidatingAdmissionPolicyBinding",
@@ -391,7 +392,7 @@ def test_each_service_account_is_limited_to_named_resources(platform: Platform) 
         for rule in platform.one("Role", binding["roleRef"]["name"])["rules"]:
             # A rule without names would cover all objects of the kind. Only `create` cannot be limited by name.
             assert rule.get("resourceNames") or (account in JOBS and rule["verbs"] == ["create"])
-            backups = {"kube-flask-backup"} if platform.settings.backup.kind != "none" else set()
+            backups = {f"{platform.settings.secret}-backup"}
             secrets = {platform.settings.secret} | backups if account == "create-secret" else set()
             if account == "certificates":
                 issued = [platform.settings.tls_secret, f"{platform.settings.tls_secret}-copy"]
@@ -469,7 +470,7 @@ def test_the_one_platform_policy_covers_every_object(
     seen = {one for rule in policy["matchConstraints"]["resourceRules"] for one in rule["resources"]}
     wanted = policy["matchConstraints"]["objectSelector"]["matchLabels"]
     for doc in platform.docs:
-        if not doc["kind"].startswith("Validating"):
+        if not doc["kind"].startswith(("Validating", "PriorityClass")):
             assert re.sub("y$", "ie", doc["kind"].lower()) + "s" in seen
             assert wanted.items() <= doc["metadata"]["labels"].items()
             assert doc["metadata"]["annotations"][PLATFORM] == f"{settings.cluster}/{settings.secret}"

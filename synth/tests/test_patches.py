@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
-from synth.settings import Settings, SettingsError
+from synth.settings import Backup, Settings, SettingsError
 from synth.settings.patch_rules import patched, require_matched
 from synth.settings.patches import Patches, merge
 from synth.settings.value_types import group
@@ -239,7 +239,7 @@ def test_constructs_are_patched_in_place_by_their_unprefixed_names():
     from synth.constructs.pgpool import add_pgpool
     from synth.constructs.postgres import add_postgres
 
-    settings, chart = Settings(name="shop"), Testing.chart()
+    settings, chart = Settings(name="shop", backup=Backup(kind="none")), Testing.chart()
     add_postgres(chart, settings)
     add_pgpool(Construct(chart, "pgpool"), settings)
     expected = chart.to_json()

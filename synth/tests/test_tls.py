@@ -21,7 +21,7 @@ def test_where_the_certificate_comes_from(
     sets: list[str], secret: str | None, is_made: bool, is_optional: bool | None
 ) -> None:
     platform = synthesized(*sets)
-    assert bool(platform.of_kind("CronJob")) is is_made
+    assert ("certificates" in [one["metadata"]["name"] for one in platform.of_kind("CronJob")]) is is_made
     for name, keys in (("pgpool", ["tls.crt", "tls.key", "ca.crt"]), ("todo", ["ca.crt"])):
         mounted = [one["secret"] for one in platform.pod(name).spec["volumes"] if one["name"] == "tls"]
         found = [

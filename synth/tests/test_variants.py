@@ -236,7 +236,7 @@ def test_cluster_scoped_objects_can_be_omitted(tmp_path: Path, release: Platform
     for name, text in left.items():
         # The inventory lists only the objects that are applied.
         mine, usual = (re.sub(r"inventory.json: \|\n.*", "", each) for each in (text, release.files[name]))
-        assert mine == usual
+        assert mine == re.sub(r" +priorityClassName: restore-test.*\n", "", usual)
     docs = [doc for text in left.values() for doc in yaml.load_all(text, yaml.CSafeLoader)]
     assert all(doc["metadata"]["namespace"] == "kube-flask" for doc in docs)
     # A namespace admin cannot write pods/status, and RBAC forbids granting permissions that one lacks.
@@ -289,7 +289,9 @@ backup: {kind: volume}
         assert [one["tolerationSeconds"] for one in of_failed_nodes] == [30, 30] * (
             name in ("pgpool", "todo")
         )
-        assert spec["priorityClassName"] == "databases"
+        assert spec["priorityClassName"].partition(".")[0] == (
+            "restore-test" if name == "restore" else "databases"
+        )
         for container in (*spec["containers"], *spec.get("initContainers", ())):
             assert all({"cpu", "memory"} <= each.keys() for each in container["resources"].values())
     jobs = [doc["spec"]["template"]["metadata"] for doc in docs if doc["kind"] == "Job"]
@@ -330,7 +332,7 @@ def test_without_the_cluster_page_the_application_has_no_token(changed: Platform
 
 
 def test_a_custom_certificate_is_mounted_where_the_agent_reads_it(changed: Platform) -> None:
-    (nodes,) = (doc["spec"]["template"]["spec"] for doc in changed.of_kind("StatefulSet"))
+    nodes = changed.pod("postgres").spec
     (volume,) = (volume["secret"] for volume in nodes["volumes"] if volume["name"] == "tls")
     assert (volume["secretName"], volume["optional"]) == ("shop-tls", True)
     (mount,) = (mount for mount in nodes["containers"][0]["volumeMounts"] if mount["name"] == "tls")

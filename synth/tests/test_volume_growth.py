@@ -22,7 +22,6 @@ GROWING = [*FIXED, "storage.max_size=1Ti", "backup.max_size=2Ti"]
         (["storage.max_size=100GB"], "storage.max_size is '100GB'; write 100Gi"),
         (["storage.max_size=100"], "a unit is missing"),
         (["storage.max_size=1Ti", "cluster_scoped=false"], "storage.max_size needs an admission policy"),
-        (["backup.max_size=1Ti"], "backup.max_size has no effect while backup.kind is none"),
         ([*FIXED, "backup.max_size=1Gi"], "less than backup.size"),
         ([*FIXED, "backup.max_size=1Ti", "backup.namespace=other"], "own backup volume"),
         (

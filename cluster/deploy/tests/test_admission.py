@@ -46,6 +46,12 @@ def test_a_full_quota_says_nothing_about_pods_that_stay():
     assert judge({POSTGRES: "exceeded quota: q"}, ()) == []
 
 
+def test_the_pod_lacks_only_a_priority_class_that_the_apply_creates():
+    test = by_key(WANTED)[Key("CronJob", "restore-test", "kube-flask")]
+    assert "priorityClassName" not in pod_of(test, (), {"restore-test.kube-flask"})["spec"]
+    assert pod_of(test, (), {"other"})["spec"]["priorityClassName"] == "restore-test.kube-flask"
+
+
 def test_the_pod_has_its_claim_and_only_an_account_that_exists():
     instances = by_key(WANTED)[POSTGRES]
     assert "serviceAccountName" not in pod_of(instances, ())["spec"]

@@ -32,12 +32,12 @@ MAIN, PASSPHRASE = "kube-flask", "kube-flask-backup"
 def test_which_secrets_must_exist(facts, expected):
     live = by_key(deepcopy(WANTED))
     live[POSTGRES]["status"] = {"readyReplicas": int("ready" in facts)}
-    if "mounted" in facts:
-        volume = {"projected": {"sources": [{"secret": {"name": PASSPHRASE}}]}}
-        live[POSTGRES]["spec"]["template"]["spec"]["volumes"].append(volume)
+    if "mounted" not in facts:
+        pod = live[POSTGRES]["spec"]["template"]["spec"]
+        pod["volumes"] = [one for one in pod["volumes"] if one["name"] != "backup"]
     logins = json.dumps({PASSPHRASE: {}} if "generated" in facts else {})
     live[Key("ConfigMap", "create-secret", "kube-flask")]["data"]["logins.json"] = logins
-    settings = load(sets=["backup.kind=volume"] * ("backups" in facts))
+    settings = load(sets=["backup.kind=none"] * ("backups" not in facts))
     held = held_by_pods(settings, list(live.values()), live, [PASSPHRASE] * ("recorded" in facts))
     assert [one.name for one in held] == expected
 

@@ -168,6 +168,7 @@ def test_rights_are_requested_by_the_resources_name():
     assert {(one["group"], one["resource"]) for one in asked} >= {
         ("", "namespaces"),
         ("apps", "statefulsets"),
+        ("scheduling.k8s.io", "priorityclasses"),
         ("networking.k8s.io", "networkpolicies"),
         ("admissionregistration.k8s.io", "validatingadmissionpolicybindings"),
     }
@@ -188,7 +189,7 @@ def test_an_installation_of_helm_is_refused_but_not_its_namespace(key, count):
         (["backup.kind=volume", "storage.class_name=kept"], True),
         (["backup.kind=volume", "storage.class_name=deleted"], False),
         (["backup.kind=volume", "backup.test_every_d=0"], False),
-        ([], False),
+        (["backup.kind=none"], False),
     ],
 )
 def test_a_class_that_keeps_the_volumes_of_restore_tests_is_noted(sets, is_noted):

@@ -182,3 +182,13 @@ def test_a_helm_release_gets_no_kubectl_apply(case):
     [problem] = diagnose([released, *others], events, "kubectl", "db")
     assert problem.command == command.removesuffix(APPLY)
     assert problem.remedy.endswith("followed by helm upgrade")
+
+
+@pytest.mark.parametrize(("component", "is_note"), [("restore-test", True), ("pgpool", False)])
+def test_only_the_restore_test_may_wait_for_capacity(component, is_note):
+    created = {"component": component, "owner": "weekly", "creationTimestamp": "2030-01-01"}
+    pending = thing("Pod", "p", {"containers": [{"name": "main"}]}, NO_NODE, **created)
+    refused = thing("Job", "j", {}, {}, **created)
+    for why, notes in (("exceeded quota: q", [is_note] * 2), ("denied by a policy", [False, is_note])):
+        found = diagnose([refused, pending], [event("j", "FailedCreate", why)], "kubectl", "db")
+        assert [one.is_note for one in found] == notes

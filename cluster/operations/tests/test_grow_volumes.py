@@ -20,6 +20,7 @@ from cluster.operations.contexts import Context, parse, select
 from cluster.operations.installation import Installation, search
 from cluster.shell import StepFailed
 from cluster.volumes import MANAGER, Claim
+from synth.settings.backup import SIZE_FOLLOWS
 
 APPLIED = {"manager": "kubectl", "operation": "Apply", "apiVersion": "apps/v1", "fieldsType": "FieldsV1"}
 INSTALLATION = Installation(("kubectl", "--context=shop"), "db", "shop (https://shop)")
@@ -50,10 +51,24 @@ class Cluster:
         self.saved: dict[str, Any] | None = None
         self.annotations = {"kube-flask/storage-size": size}
         self.files: dict[str, str] = {}
-        self.expands = expands
+        self.expands, self.storage_class = expands, "disks"
         self.driver = True
         self.changes: list[str] = []
         self.interrupt = -1
+        self.backup: Cluster | None = None
+
+    def add_backup(self, *, follows: bool = True, expands: bool = True, replicas: int = 1) -> Cluster:
+        """Add the backup repository, as another fake that gets the requests about its objects."""
+        self.backup = backup = Cluster("20Gi", expands=expands)
+        assert backup.set
+        backup.set["metadata"] |= {
+            "name": "backup",
+            "annotations": {SIZE_FOLLOWS: "storage.size"} if follows else {},
+        }
+        backup.set["spec"]["replicas"] = replicas
+        backup.set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"] = "store"
+        backup.claims, backup.storage_class = {"store-backup-0": ["20Gi", "20Gi"]}, "backup-disks"
+        return backup
 
     def run(self, words: list[str], *, input: str, **_: Any) -> subprocess.CompletedProcess[str]:
         assert words[:2] == ["kubectl", "--context=shop"], "the command does not select the cluster"
@@ -62,7 +77,8 @@ class Cluster:
             if len(self.changes) == self.interrupt:
                 raise KeyboardInterrupt
             self.changes.append(" ".join([verb, *rest]))
-        answer = getattr(self, f"_{verb}")(words, rest, json.loads(input) if input else None)
+        owner = self.backup if "backup" in f"{rest} {input}" else self
+        answer = owner and getattr(owner, f"_{verb}")(words, rest, json.loads(input) if input else None)
         if isinstance(answer, StepFailed):
             return subprocess.CompletedProcess(words, 1, "", f"{answer}\n")
         return subprocess.CompletedProcess(words, 0, f"{answer}\n" if answer else "", "")
@@ -83,7 +99,7 @@ class Cluster:
                 return json.dumps({"allowVolumeExpansion": True} if self.expands else {})
             case "events":
                 return json.dumps({"items": [{"reason": "Resizing", "message": "the driver is at work"}]})
-        items = [self._claim(name) for name in names]
+        items = [self._claim(name) for name in names if name in self.claims]
         if self.driver:
             for one in self.claims.values():
                 one[1] = one[0]
@@ -91,7 +107,7 @@ class Cluster:
 
     def _claim(self, name: str) -> Any:
         asked, capacity = self.claims[name]
-        spec = {"resources": {"requests": {"storage": asked}}, "storageClassName": "disks"}
+        spec = {"resources": {"requests": {"storage": asked}}, "storageClassName": self.storage_class}
         return {"metadata": {"name": name}, "spec": spec, "status": {"capacity": {"storage": capacity}}}
 
     def _patch(self, words: list[str], rest: list[str], text: Any) -> Any:
@@ -191,6 +207,47 @@ def test_resumes_after_an_interruption_at_any_write(cluster: Cluster, run: Run) 
         assert (volumes.size_of(cluster.set), cluster.saved) == ("20Gi", None), write
         assert cluster.set["metadata"]["managedFields"] == [APPLIED], write
         assert all(capacity == "20Gi" for _, capacity in cluster.claims.values()), write
+
+
+@pytest.mark.parametrize(
+    ("backup", "template", "claim"),
+    [
+        ({}, "60Gi", "60Gi"),
+        ({"replicas": 0}, "60Gi", "60Gi"),
+        ({"expands": False}, "60Gi", "20Gi"),
+        ({"follows": False}, "20Gi", "20Gi"),
+    ],
+)
+def test_a_backup_volume_of_a_derived_size_grows_too(
+    cluster: Cluster, run: Run, backup: dict[str, Any], template: str, claim: str
+) -> None:
+    repository = cluster.add_backup(**backup)
+    code, output = run("30Gi")
+    assert repository.set
+    assert (code, volumes.size_of(repository.set)) == (0, template)
+    assert repository.claims == {"store-backup-0": [claim, claim]}
+    assert ("store-backup-0 cannot expand" in output) is (template != claim)
+    assert "nothing was changed" in run("30Gi")[1]
+
+
+def test_a_backup_volume_that_is_larger_already_keeps_its_size(cluster: Cluster, run: Run) -> None:
+    repository = cluster.add_backup()
+    repository.claims["store-backup-0"] = ["1Ti", "1Ti"]
+    assert run("30Gi")[0] == 0
+    assert repository.set
+    assert (volumes.size_of(repository.set), repository.claims["store-backup-0"][0]) == ("60Gi", "1Ti")
+
+
+@pytest.mark.parametrize("write", range(15))
+def test_the_backup_volume_grows_after_an_interruption(cluster: Cluster, run: Run, write: int) -> None:
+    repository, cluster.interrupt = cluster.add_backup(), write
+    with pytest.raises(KeyboardInterrupt):
+        run("30Gi")
+    cluster.interrupt = -1
+    assert run("30Gi")[0] == 0
+    assert repository.set
+    assert (volumes.size_of(repository.set), repository.saved) == ("60Gi", None)
+    assert repository.claims == {"store-backup-0": ["60Gi", "60Gi"]}
 
 
 def test_resumes_with_a_different_size_after_an_interruption(cluster: Cluster, run: Run) -> None:

@@ -27,7 +27,7 @@ def add_volume_growth_policies(chart: Construct, settings: Settings) -> None:
     """Add a policy for each ServiceAccount whose volumes may grow. RBAC limits it to the deployment's claims."""
     for account, setting, ceiling in (
         ("postgres", "storage.max_size", settings.storage.max_size),
-        ("backup", "backup.max_size", settings.backup.max_size),
+        ("backup", "backup.max_size", settings.backup_max_size),
     ):
         if not ceiling:
             continue

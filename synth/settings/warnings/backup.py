@@ -46,9 +46,9 @@ def backup_notes(settings: Settings) -> list[str]:
 def _volume(settings: Settings) -> Iterator[str]:
     """Warn about the deployment's own backup volume."""
     backup, data = settings.backup, settings.storage.largest
-    if backup.kind != "volume" or backup.namespace:
+    if not backup.has_own_volume:
         return
-    size = backup.max_size or backup.size
+    size = settings.backup_max_size or settings.backup_size
     own, of_data = ("max_size" if one.max_size else "size" for one in (backup, settings.storage))
     if memory_bytes(size) < memory_bytes(data) and (size, data) != TRIAL_SIZES:
         yield (
