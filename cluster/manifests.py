@@ -1,6 +1,5 @@
 """Generates this cluster's manifests with synth (the project's cdk8s app), and reads values back from them."""
 
-import re
 import shutil
 import sys
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,8 +16,6 @@ from cluster.volumes import size_of
 WORKLOADS = ("containers", "initContainers")
 PREFIX = "kube-flask"
 """Registry prefix of the images that are loaded directly into the kind nodes."""
-BACKUP_SECRET = re.compile(r"- secret:\n\s+name: (\S+-backup)$", re.MULTILINE)
-"""Matches the backup Secret in the projected volume of the PostgreSQL pods."""
 LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 """Use libyaml if PyYAML has it: it parses the large manifests ten times faster."""
 
@@ -119,12 +116,6 @@ def has_todo(directory: Path) -> bool:
         else None
     )
     return named is None or ("Deployment", f"{prefix(directory)}todo") in named
-
-
-def backup_secret(directory: Path) -> str:
-    """Return the name of the Secret with the backup passphrase, or "" if backups are disabled."""
-    texts = (file.read_text() for file in sorted(directory.glob("*.yaml")))
-    return next((found[1] for text in texts if (found := BACKUP_SECRET.search(text))), "")
 
 
 def postgres_replicas(objects: Iterable[Mapping[str, Any]]) -> int | None:

@@ -24,7 +24,13 @@ pytestmark = [pytest.mark.full, pytest.mark.deploy]
 
 NAMESPACE, ELSEWHERE = "gitops", "gitops-renamed"
 RIGHT = ("backup.kind=volume", "databases.shop=")
-WEST = ("backup.kind=gcs", "backup.bucket=acme", "site.name=west", "site.first=east")
+WEST = (
+    "backup.kind=gcs",
+    "backup.bucket=acme",
+    "backup.passphrase_secret=passphrase",
+    "site.name=west",
+    "site.first=east",
+)
 REFUSED = {
     ("postgres.nodes=1",): "apply it with postgres.nodes 3 again",
     ("cluster_domain=corp.internal",): "set cluster_domain back",

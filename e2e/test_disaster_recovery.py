@@ -4,6 +4,8 @@ The test deletes the kind cluster. It leaves a new one behind, with the default 
 """
 
 import base64
+import re
+import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -36,7 +38,7 @@ NAMESPACE = "kube-flask-disaster"
 RESTORE, SECRETS, WAIT = sections(ROOT / "docs" / "how-to" / "disaster-recovery.md")[
     "Restore into a new cluster"
 ]
-[SAVE_PASSPHRASE] = sections(ROOT / "docs" / "how-to" / "backups.md")["Save the passphrase"]
+[PASSPHRASE] = re.findall(r"generic (\S+) --from-file=password=", SECRETS.text)
 APPLY = "\n".join((*APPLY_STEPS, WAIT.text))
 CREDENTIALS = "store-keys"
 ROWS = "SELECT note FROM history ORDER BY id"
@@ -74,7 +76,7 @@ class Operator:
             "namespace": NAMESPACE,
             "todo": {"enabled": False},
             "databases": {DATABASE: {}},
-            "backup": backup | {"credentials": CREDENTIALS},
+            "backup": backup | {"credentials": CREDENTIALS, "passphrase_secret": PASSPHRASE},
             "postgres": {"version": major},
             "images": {"tag": builder.loaded_tags(self.settings) | {"postgres": tag}},
         }
@@ -116,12 +118,11 @@ def write(platform: UpgradedDeployment, note: str) -> None:
 def install_and_upgrade(operator: Operator, platform: UpgradedDeployment, old_tag: str, new_tag: str) -> str:
     """Write on both versions, and wait until the repository has all rows. Return the new version's lineage."""
     operator.write_settings(OLD, old_tag)
-    operator.type("".join(line for line in SECRETS.text.splitlines(True) if "passphrase" not in line))
+    (operator.folder / "passphrase.txt").write_text(f"{secrets.token_urlsafe()}\n")
+    operator.type(SECRETS.text)
     # `ha status` may still report the first backup as missing.
     install = APPLY.rpartition("kubectl")[0]
     operator.type(install)
-    operator.type(f"{SAVE_PASSPHRASE.text.strip()} > passphrase.txt")
-    assert (operator.folder / "passphrase.txt").read_text().strip()
     write(platform, "before the upgrade")
     operator.write_settings(NEW, new_tag)
     operator.type(install)

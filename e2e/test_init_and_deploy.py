@@ -115,8 +115,8 @@ def orders(user: Newcomer, deployed: str) -> str:
 def test_init_one_edit_and_deploy(
     user: Newcomer, registry: Registry, settings: Settings, kubectl: Kubectl, measured: Measured
 ) -> None:
-    # The fixture has run pipx. The last command prints the backup passphrase.
-    _, init, deploy, _ = (one.replace("NAME", settings.context) for one in blocks(LOCAL.read_text())[OWN])
+    # The fixture has run pipx.
+    _, init, deploy = (one.replace("NAME", settings.context) for one in blocks(LOCAL.read_text())[OWN])
     path, file = f"{registry.host}/db", user.folder / MY
     output(user, init)
     assert "images.registry is not set" in refusal(user, deploy)

@@ -36,6 +36,7 @@ SETS = (
     f"backup.bucket={BUCKET}",
     f"backup.path={PATH}",
     f"backup.credentials={CREDENTIALS}",
+    "backup.passphrase_secret=bucket-passphrase",
 )
 PARAMETERS = {
     "shared_buffers": "256MB",
@@ -100,6 +101,9 @@ def other(
     other = OtherDeployment(settings, kubectl, tmp_path_factory.mktemp("sized"), NAMESPACE)
     try:
         other.apply(*SETS, f"backup.endpoint={repository['host']}:{repository['port']}")
+        other(
+            "create", "secret", "generic", "bucket-passphrase", "--from-literal=password=chosen by the user"
+        )
         primary = wait_for_backup_status(other, "error")
         other.sql(primary, f"SELECT to_json(pg_create_restore_point('{EARLY_POINT}'))")
         create_credentials(other, target, kubectl)

@@ -21,7 +21,13 @@ pytestmark = [pytest.mark.full, pytest.mark.settings]
 
 NAMESPACE, WEB = "wrong-settings", "wrong-settings-web"
 BASE = ("postgres.pods.node_selector.pool=none", "pgpool.pods.node_selector.pool=none", "databases.shop=")
-EAST = ("backup.kind=gcs", "backup.bucket=acme", "site.first=east", "site.name=east")
+EAST = (
+    "backup.kind=gcs",
+    "backup.bucket=acme",
+    "backup.passphrase_secret=passphrase",
+    "site.first=east",
+    "site.name=east",
+)
 GUARDED = ("configmap/ha", "statefulset/postgres")
 ENFORCE = "pod-security.kubernetes.io/enforce"
 

@@ -35,8 +35,9 @@ storage:
   size: 10Gi
   # class_name: fast
 
-# Backups go to a volume of twice storage.size, which does not survive this Kubernetes cluster. A bucket does:
-# backup: {{kind: gcs, bucket: acme-db}}
+# Backups go to a volume of twice storage.size, which does not survive this Kubernetes cluster. A bucket does.
+# It needs a Secret with your passphrase as its key `password`.
+# backup: {{kind: gcs, bucket: acme-db, passphrase_secret: backup-passphrase}}
 
 # The size of each of the three instances. PostgreSQL's memory parameters are derived from it.
 # postgres: {{resources: {{cpu: 2, memory: 8Gi}}}}

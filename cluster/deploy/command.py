@@ -21,7 +21,6 @@ from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from cluster.steps import Step, run_steps
 from kube_flask.typed import typed
-from synth import passphrase
 from synth.constructs import role_secrets
 from synth.output import write
 from synth.settings import Images
@@ -170,10 +169,6 @@ def how_to_connect(platform: Platform, installation: Installation) -> str:
         lines.append(f'psql:   {kubectl} exec -it {installation.named("postgres-0")} -- psql "{uri}"')
     which = f" --namespace={installation.namespace} --name={shlex.quote(platform.name)}"
     lines.append(f"status: {_command('kube-flask status', installation)}{which}")
-    if platform.backup.kind == "none":
-        lines.append("There are no backups, because backup.kind is none.")
-    else:
-        lines += ["", passphrase.reminder(kubectl, passphrase.secret_name(platform))]
     return "\n".join(lines)
 
 

@@ -34,7 +34,7 @@ def held_by_pods(
         for volume in instances["spec"]["template"]["spec"].get("volumes", ())
         for source in volume.get("projected", {}).get("sources", ())
     }
-    names, passphrase = [settings.secret], f"{settings.secret}-backup"
+    names, passphrase = [settings.secret], settings.passphrase_secret
     generated = json.loads(objects.by_key(wanted)[key("ConfigMap", "create-secret")]["data"]["logins.json"])
     # A passphrase that the Job generates and has not recorded may never have existed.
     if settings.backup.kind != "none" and (passphrase in recorded or passphrase not in generated):

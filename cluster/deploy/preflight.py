@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from cluster.deploy import deleted_secrets, immutable, objects, ownership, poolers, trusted_ca
+from cluster.deploy import deleted_secrets, immutable, objects, ownership, passphrase, poolers, trusted_ca
 from cluster.deploy.objects import Key, Object
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import service_proxy
@@ -44,6 +44,9 @@ class Facts:
     proxy: ServiceProxy = field(default_factory=ServiceProxy)
     certificates: Mapping[str, str] = field(default_factory=dict)
     """`ca.crt` and `tls.crt` of `tls.secret`, if the pods verify them and the user may read them."""
+    previous_passphrase: str = ""
+    """The Secret with which the bucket's backups were made, if it exists and the settings name another."""
+    is_passphrase_changed: bool = False
 
 
 def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> Facts:
@@ -60,7 +63,22 @@ def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> F
     deleted = [one for one in held if _is_absent(kubectl, one)]
     copy_roles = _copy_roles(kubectl, settings, live)
     proxy, pems = service_proxy.find(kubectl), _certificates(kubectl, settings, absent)
-    return Facts(version, nodes, classes, volumes, denied, live, absent, copy_roles, deleted, proxy, pems)
+    previous, is_changed = _previous_passphrase(kubectl, settings, wanted, live)
+    return Facts(
+        version,
+        nodes,
+        classes,
+        volumes,
+        denied,
+        live,
+        absent,
+        copy_roles,
+        deleted,
+        proxy,
+        pems,
+        previous,
+        is_changed,
+    )
 
 
 def applicable(facts: Facts, settings: Settings, wanted: Sequence[Object]) -> list[Object]:
@@ -86,6 +104,7 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         _of_helm(ownership.helm_release(own)),
         *immutable.problems(applied, own),
         *map(deleted_secrets.problem, facts.deleted),
+        passphrase.changed(settings, facts.previous_passphrase) if facts.is_passphrase_changed else None,
         _nodes(facts.nodes, settings),
         poolers.node_local_problem(settings, _minor(facts.version), _pooler_nodes(facts, settings)),
         poolers.proxy_problem(settings, facts.proxy),
@@ -93,7 +112,7 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         *poolers.changed_addresses(settings, own),
         *(_storage(facts, one) for one in applied if objects.key(one) not in facts.live),
         _retained_scratch(facts, settings),
-        *(_missing(one, settings, facts, kubectl) for one in absent),
+        *(_missing(one, settings, facts, kubectl) for one in absent if one not in facts.deleted),
         *map(_skipped, gone),
         *_leftovers(facts, settings, wanted, kubectl),
     ]
@@ -269,6 +288,9 @@ def _missing(absent: Key, settings: Settings, facts: Facts, kubectl: str) -> Pro
     what = f"the settings name the Secret {absent.name}, which the namespace {absent.namespace} lacks"
     is_new = settings.cluster_scoped and Key("Namespace", absent.namespace) not in facts.live
     commands = [f"{kubectl} create namespace {absent.namespace}"] if is_new else []
+    if absent.name == settings.backup.passphrase_secret:
+        remedy, command = passphrase.missing(absent, facts.previous_passphrase, kubectl)
+        return Problem(what, remedy, " && ".join([*commands, command]))
     if absent.name != settings.images.pull_secret:
         return Problem(what, "create it, after its namespace" if is_new else "create it", "".join(commands))
     commands.append(
@@ -282,7 +304,8 @@ def _missing(absent: Key, settings: Settings, facts: Facts, kubectl: str) -> Pro
 def _prerequisites(settings: Settings, wanted: Sequence[Object]) -> list[Key]:
     """Return the namespaces and Secrets that the manifests use and do not create."""
     keys = [objects.key(one) for one in wanted]
-    names = settings.images.pull_secret, settings.tls.secret, settings.backup.credentials
+    backup = settings.backup
+    names = settings.images.pull_secret, settings.tls.secret, backup.credentials, backup.passphrase_secret
     used = [Key("Namespace", one.namespace) for one in keys if one.namespace]
     used += [Key("Secret", name, settings.namespace) for name in names if name]
     return [one for one in dict.fromkeys(used) if one not in keys]
@@ -307,6 +330,20 @@ def _certificates(kubectl: Kubectl, settings: Settings, absent: Sequence[Key]) -
         return {}
     pems = (base64.b64decode(one).decode("ascii", errors="ignore") for one in found.split(","))
     return dict(zip(trusted_ca.KEYS, pems, strict=True))
+
+
+def _previous_passphrase(
+    kubectl: Kubectl, settings: Settings, wanted: Sequence[Object], live: Mapping[Key, Object]
+) -> tuple[str, bool]:
+    """Return the Secret that the settings replace, and whether its value is known to differ. No value is printed."""
+    if not (previous := passphrase.previous_secret(settings, wanted, live)):
+        return "", False
+    options = f"--namespace={settings.namespace}", "--ignore-not-found", passphrase.OUTPUT
+    old, new = (
+        _if_allowed(kubectl, "get", "secret", name, *options)
+        for name in (previous, settings.backup.passphrase_secret)
+    )
+    return "" if old == "" else previous, bool(old and new and passphrase.differ(old, new))
 
 
 def _recorded_secrets(kubectl: Kubectl, settings: Settings) -> list[str]:

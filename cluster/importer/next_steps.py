@@ -11,7 +11,6 @@ from cluster.importer.databases import SUPERUSER, application_role
 from cluster.importer.delivery import Delivery
 from cluster.importer.release import CHART
 from cluster.importer.step_commands import Commands, quoted, unless
-from synth import passphrase
 from synth.settings.published_images import published
 
 __all__ = ["Section", "steps", "ways_back"]
@@ -88,9 +87,6 @@ def _add(run: Commands) -> Iterator[Part]:
         ),
         run.ha_move("--wait"),
     ]
-    if delivery.draft.value("backup.kind"):
-        # Helm prints no notes of a subchart, and GitOps prints none at all.
-        yield from (passphrase.SAVE, [run.print_passphrase()])
 
 
 def _ignore_folder(delivery: Delivery) -> list[str]:
@@ -206,7 +202,7 @@ def _upgrade_without_old_chart(run: Commands) -> list[str]:
 
 def _clean_up(run: Commands) -> Iterator[Part]:
     yield (
-        "Wait until you have a backup from after the switch, and have saved the backup passphrase outside the cluster. "
+        "Wait until you have a backup from after the switch. "
         "This deletes the old volumes, and has no way back. Of the chart's Services and Secrets, only the "
         "application's remain."
     )

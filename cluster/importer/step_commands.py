@@ -13,7 +13,6 @@ from typing import Any
 from cluster.importer.delivery import Delivery
 from cluster.importer.step_files import SAVED
 from cluster.importer.values import nested, text
-from synth import passphrase
 
 __all__ = ["Commands", "quoted", "unless"]
 
@@ -59,10 +58,6 @@ class Commands:
     def ha_move(self, arguments: str) -> str:
         """Return an `ha move` command."""
         return self.kubectl(f"exec {self.own('postgres')}-0 -c postgres -- ha move {arguments}")
-
-    def print_passphrase(self) -> str:
-        """Return the command that prints the backup passphrase."""
-        return passphrase.command(self.kubectl("").strip(), self.own("kube-flask-backup"))
 
     def rollout(self, workload: str) -> str:
         """Return the command that waits until a workload has its new pods."""

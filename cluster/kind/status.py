@@ -12,7 +12,6 @@ from cluster.settings import Settings
 from cluster.shell import Shell
 from cluster.up_readiness import installation, round_trip
 from kube_flask.typed import typed
-from synth import passphrase
 
 OTHER_CLUSTERS = "for a cluster of your own, add --context NAME"
 
@@ -105,5 +104,3 @@ def print_next_steps(settings: Settings, console: Console) -> None:
         f"  {typed(settings.words('status'))}",
         soft_wrap=True,
     )
-    if secret := manifests.backup_secret(manifests.folder(settings)):
-        console.print(f"\n{passphrase.reminder(kubectl, secret)}", soft_wrap=True, markup=False)

@@ -169,11 +169,3 @@ def test_the_primary_is_found_among_all_postgres_pods(
 
 def test_synth_knows_every_preset() -> None:
     assert set(PRESETS) <= set(synth.settings.presets.PRESETS)
-
-
-def test_the_backup_secret_is_found_in_the_manifests(tmp_path: Path) -> None:
-    source = "        - secret:\n            name: {}\n            items: []\n"
-    (tmp_path / "a.yaml").write_text(source.format("mine"))
-    assert manifests.backup_secret(tmp_path) == ""
-    (tmp_path / "b.yaml").write_text(source.format("mine-backup"))
-    assert manifests.backup_secret(tmp_path) == "mine-backup"

@@ -10,7 +10,13 @@ from synth.settings.load import load
 
 PAGE = (Path(__file__).parents[2] / alerts.RUNBOOKS).read_text()
 SECTIONS = dict(re.findall(r"^### ([^\n]+)\n\n(.*?)(?=^##|\Z)", PAGE, re.MULTILINE | re.DOTALL))
-WITH_ALL_ALERTS = ["backup.kind=gcs", "backup.bucket=acme-db", "site.name=west", "site.first=east"]
+WITH_ALL_ALERTS = [
+    "backup.kind=gcs",
+    "backup.bucket=acme-db",
+    "backup.passphrase_secret=passphrase",
+    "site.name=west",
+    "site.first=east",
+]
 WITHOUT_ALERT = ["A table or rows were deleted", "A connection limit is full", "The database is slow"]
 PARTS = {
     "what it means for clients": r"^\*\*Clients\b",

@@ -15,9 +15,14 @@ PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "security.md").read_t
 EVERYTHING = ["databases.shop=", "postgres.readers=1", "monitoring.exporter=true", "tls.mode=require"]
 REPOSITORIES = (
     ["backup.kind=volume", "backup.max_size=1Ti", "storage.max_size=1Ti"],
-    ["backup.kind=gcs", "backup.bucket=acme", "backup.credentials=own-keys"],
+    [
+        "backup.kind=gcs",
+        "backup.bucket=acme",
+        "backup.credentials=own-keys",
+        "backup.passphrase_secret=own-passphrase",
+    ],
 )
-SETTINGS = {"own-keys": "backup.credentials"}
+SETTINGS = {"own-keys": "backup.credentials", "own-passphrase": "backup.passphrase_secret"}
 """The page refers to a user-supplied Secret by the setting that names it."""
 ALL = "*"
 OF_A_ROTATION = re.compile(r"rotation|\w+-twin-password|other-\w+-token")

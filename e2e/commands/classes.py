@@ -14,7 +14,6 @@ ORDINARY = {
     "kubectl get pods": Expected("postgres-0"),
     "kubectl -n kube-flask get events": Expected(),
     "kubectl -n kube-flask get service pgpool-rw pgpool-ro": Expected("pgpool-ro"),
-    "kubectl -n kube-flask get secret kube-flask-backup -o jsonpath=…": Expected(r"\S{20}", lines=1),
     "kubectl -n kube-flask logs -l app.kubernetes.io/name=create-secret": Expected(),
     "kubectl -n kube-flask rollout status statefulset/postgres --timeout=10m": Expected("complete"),
     "kubectl -n kube-flask exec postgres-0 -- postgres --version": Expected("PostgreSQL"),

@@ -186,10 +186,10 @@ def test_deleted_annotations_and_objects_come_back_with_an_apply(user):
     user.type("kubectl apply --server-side -f dist")
 
 
-def test_the_passphrase_is_read_in_the_namespaces_of_other_examples(user):
-    printed = {"says": r"\S{20}", "lines": 1}
-    user.type("kubectl -n shop get secret kube-flask-backup …", {"-n shop": f"-n {NAMESPACE}"}, **printed)
-    user.type("kubectl -n shop-db get secret kube-flask-backup …", {"shop-db": NAMESPACE}, **printed)
+def test_a_buckets_passphrase_is_created_from_a_file(user):
+    user.run("echo from-my-password-manager > passphrase.txt")
+    user.type("kubectl -n kube-flask create secret generic backup-passphrase …", says="created")
+    user.run("kubectl delete secret backup-passphrase")
 
 
 def test_a_deleted_secret_is_restored(user):

@@ -8,7 +8,6 @@ from typing import Any
 from cdk8s_plus_33 import k8s
 
 from synth.constructs.volumes import mount
-from synth.passphrase import secret_name
 from synth.settings import Settings
 from synth.settings.backup import amazon_region
 
@@ -20,17 +19,32 @@ PORT = 8432
 FOLDER = "/etc/kube-flask/backup"
 DEFAULT_REGION = "us-east-1"
 """The region for S3 servers other than AWS, which accept this one if they check it at all."""
-ONLY_FOR_SYNTH = ("endpoint", "credentials", "identity", "size", "max_size", "namespace", "service", "path")
+ONLY_FOR_SYNTH = (
+    "endpoint",
+    "credentials",
+    "identity",
+    "size",
+    "max_size",
+    "namespace",
+    "service",
+    "path",
+    "passphrase_secret",
+)
 """The `backup` settings that are not copied into ha.json as they are."""
+
+
+def secret_name(settings: Settings) -> str:
+    """Return the name of the Secret with the passphrase that encrypts the backups."""
+    return settings.passphrase_secret
 
 
 def keys(settings: Settings) -> dict[str, dict[str, str]]:
     """Return the passphrase Secret's name, mapped to templates of its keys, for the Job that creates the Secrets.
 
-    The result is empty when existing backups are used, because a newly generated passphrase could not decrypt them.
+    The result is empty for a bucket, whose passphrase must outlive the cluster. It is also empty when existing backups
+    are used, because a newly generated passphrase could not decrypt them.
     """
-    backup = settings.backup
-    if backup.kind == "none" or backup.namespace or settings.restore.is_requested or settings.site.is_second:
+    if not settings.backup.has_own_volume or settings.restore.is_requested:
         return {}
     return {secret_name(settings): {"user": "backup", "password": "{plain}"}}
 

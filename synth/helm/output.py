@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from synth import dashboard, passphrase, toolchain
+from synth import dashboard, toolchain
 from synth.object_size import LOADER, check_sizes
 from synth.settings import RELEASE, Images, Settings, Tags
 from synth.settings.images import REGISTRY
@@ -106,7 +106,6 @@ def _index(settings: Settings, manifests: Mapping[str, bytes]) -> dict[str, Any]
         "name": settings.name,
         "namespace": NAMESPACE,
         "address": f"{first_host(settings)}:{PORT}",
-        "backups": _about_backups(settings),
         "dashboard": dashboard.uid(NAMESPACE, settings.name),
         "jobs": [one["metadata"]["name"] for one in objects if one["kind"] == "Job"],
         "copyNamespaces": sorted(
@@ -117,13 +116,6 @@ def _index(settings: Settings, manifests: Mapping[str, bytes]) -> dict[str, Any]
         "images": [settings.image(name) for name in Tags.SHORTHAND],
         "pullPolicy": settings.images.pull_policy,
     }
-
-
-def _about_backups(settings: Settings) -> str:
-    """Return the paragraph of the chart's notes about backups."""
-    if settings.backup.kind == "none":
-        return "There are no backups, because backup.kind is none."
-    return passphrase.reminder(f"kubectl -n {NAMESPACE}", passphrase.secret_name(settings))
 
 
 def _refuse_foreign(out: Path) -> None:

@@ -192,6 +192,9 @@ class Backup:
     max_size: MemoryOrNone = ""
     """If set, the backup volume grows automatically from `size` up to this size. If both are empty, it is twice
     `storage.max_size`. Adding or removing the ceiling restarts the backup pod."""
+    passphrase_secret: Annotated[str, name("a Secret", optional=True)] = ""
+    """Required for a bucket: the name of your Secret whose key `password` encrypts the backups. Keep that passphrase
+    outside the cluster too. A volume's passphrase is generated."""
 
     def __post_init__(self) -> None:
         self._check_location()
@@ -230,6 +233,7 @@ class Backup:
         for setting, value in (("endpoint", self.endpoint), ("region", self.region)):
             require(is_s3 or not value, setting, f"applies only to s3, but kind is {self.kind}")
         require(is_object_storage or not self.credentials, "credentials", only_object_storage)
+        require(is_object_storage or not self.passphrase_secret, "passphrase_secret", only_object_storage)
         missing = self.kind == "azure" and not self.credentials
         why = "is missing; workload identity is not supported for azure, so name a Secret"
         require(not missing, "credentials", why)

@@ -37,6 +37,7 @@ SYNONYMS = {
     "images.pull_secret": "imagePullSecrets images.imagePullSecrets",
     "backup.kind": "backup.enabled backup.type backup.provider",
     "backup.keep_d": "backup.retention backup.retentionPolicy backup.retention_days",
+    "backup.passphrase_secret": "backup.passphrase backup.password backup.encryption backup.cipher_pass",
     "backup.path": "backup.prefix backup.folder",
     "tls.mode": "tls.enabled ssl sslmode pgpool.tls",
     "monitoring.exporter": "metrics metrics.enabled monitoring.enabled",

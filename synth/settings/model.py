@@ -9,8 +9,8 @@ import re
 from dataclasses import field
 from typing import Annotated, Literal
 
-from synth.settings import derive, parameters, pg_hba
-from synth.settings.backup import Backup, Restore, default_size
+from synth.settings import derive, parameters, passphrase, pg_hba
+from synth.settings.backup import OBJECT_STORAGE, Backup, Restore, default_size
 from synth.settings.databases import Database, DatabaseName, Login, Role, RoleName, logins, validate_databases
 from synth.settings.extensions import preload_error
 from synth.settings.failpoints import Failpoints
@@ -165,6 +165,7 @@ class Settings:
         for part, replicas in {"pgpool": self.pgpool.replicas, "todo": self.todo.replicas}.items():
             why = "is 1; choose at least 2, so that one can fail, unless postgres.nodes is 1"
             require(replicas > 1 or self.postgres.nodes == 1, f"{part}.replicas", why)
+        self._check_passphrase()
         self._check_secret_name()
         self._check_role_secrets()
         self._check_extensions()
@@ -191,6 +192,11 @@ class Settings:
         """The size up to which this deployment's backup volume grows; empty if it does not."""
         follows = self.backup.has_own_volume and not self.backup.size and self.storage.max_size
         return self.backup.max_size or (default_size(self.storage.max_size) if follows else "")
+
+    @property
+    def passphrase_secret(self) -> str:
+        """The Secret with the backup passphrase: the user's for a bucket, and a generated one for a volume."""
+        return self.backup.passphrase_secret or f"{self.secret}-backup"
 
     @property
     def copied_roles(self) -> list[str]:
@@ -263,6 +269,17 @@ class Settings:
                 why = preload_error(extension, name, preloaded, values)
                 require(not why, f"databases.{name}.extensions", why)
 
+    def _check_passphrase(self) -> None:
+        """Require a bucket's passphrase from the user, because a generated one would be lost with the cluster."""
+        if self.backup.kind in OBJECT_STORAGE and not self.backup.passphrase_secret:
+            generated = self.passphrase_secret
+            raise SettingsError(
+                "backup.passphrase_secret",
+                "is missing; name a Secret of yours whose key password has a passphrase that you also keep outside the "
+                f"cluster. If this installation already has backups in the bucket, write {generated} instead. "
+                + passphrase.reminder(f"kubectl -n {self.namespace}", generated),
+            )
+
     def _check_secret_name(self) -> None:
         for one in self.logins:
             taken = self.named(f"db-{one.name.replace('_', '-')}")
@@ -276,7 +293,13 @@ class Settings:
             for suffix in ("", "-current")
         }
         taken |= {self.secret + suffix: "kube-flask's own" for suffix in ("", "-backup", "-tls", "-tls-copy")}
+        # `kube-flask rotate` changes the values of these Secrets, after which no backup could be read.
+        if (own := self.backup.passphrase_secret) in taken.keys() - {f"{self.secret}-backup"}:
+            raise SettingsError(
+                "backup.passphrase_secret", f"is {own}, which is {taken[own]}; choose another name"
+            )
         taken |= {self.tls.secret: "tls.secret", self.backup.credentials: "backup.credentials"}
+        taken |= {own: "backup.passphrase_secret"} if own else {}
         check_role_secret_names(self.roles, taken | {self.images.pull_secret: "images.pull_secret"})
         for name in self.own_roles:
             role = self.roles.get(name, Role())

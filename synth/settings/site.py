@@ -29,11 +29,6 @@ class Site:
             bool(self.first) or not self.name, "first", "is missing; name the site that is active at first"
         )
 
-    @property
-    def is_second(self) -> bool:
-        """Whether this installation begins as the standby."""
-        return self.name != self.first
-
     def check(self, backup: Backup) -> None:
         """Raise SettingsError unless the backup repository can be shared, and outlives this installation."""
         is_shared = backup.kind != "none" and (backup.kind != "volume" or bool(backup.namespace))

@@ -220,6 +220,7 @@ class BackupDict(TypedDict, total=False):
     path: str
     service: str
     max_size: str | int | float
+    passphrase_secret: str
 
 
 class RestoreDict(TypedDict, total=False):

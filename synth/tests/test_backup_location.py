@@ -9,8 +9,13 @@ from ha.base.settings import Settings as AgentSettings
 from synth.settings.load import UsageError, load
 from synth.tests.platform import ha_json
 
-GCS = ["backup.kind=gcs", "backup.bucket=acme-db"]
-S3 = ["backup.kind=s3", "backup.bucket=acme-db", "backup.credentials=keys"]
+GCS = ["backup.kind=gcs", "backup.bucket=acme-db", "backup.passphrase_secret=passphrase"]
+S3 = [
+    "backup.kind=s3",
+    "backup.bucket=acme-db",
+    "backup.passphrase_secret=passphrase",
+    "backup.credentials=keys",
+]
 COPY = ["backup.kind=volume", "backup.namespace=kube-flask"]
 
 

@@ -9,7 +9,7 @@ from synth.settings.load import load
 from synth.settings.warnings.backup import backup_notes
 
 VOLUME = "backup.kind=volume"
-S3 = ["backup.kind=s3", "backup.bucket=acme-db"]
+S3 = ["backup.kind=s3", "backup.bucket=acme-db", "backup.passphrase_secret=passphrase"]
 AWS = [*S3, "backup.endpoint=s3.amazonaws.com"]
 IDENTITY = "backup.identity.eks.amazonaws.com/role-arn=arn:aws:iam::111122223333:role/db"
 COPY = [VOLUME, "backup.namespace=kube-flask"]
@@ -25,10 +25,19 @@ def test_the_model_refuses_a_schedule_without_backups():
     ("preset", "sets", "ignored"),
     [
         ("kind", ["backup.kind=none"], None),
-        ("kind", ["backup.kind=gcs", "backup.bucket=acme-db"], None),
+        ("kind", ["backup.kind=gcs", "backup.bucket=acme-db", "backup.passphrase_secret=passphrase"], None),
         (None, ["backup.kind=none", "backup.keep_d=14"], None),
         (None, [VOLUME, "backup.keep_d=30", "backup.kind=none"], "keep_d"),
-        (None, ["backup.kind=gcs", "backup.bucket=acme-db", "backup.size=1Ti"], "size"),
+        (
+            None,
+            [
+                "backup.kind=gcs",
+                "backup.bucket=acme-db",
+                "backup.passphrase_secret=passphrase",
+                "backup.size=1Ti",
+            ],
+            "size",
+        ),
     ],
 )
 def test_a_chosen_kind_overrides_the_settings_that_it_does_not_use(preset, sets, ignored):
@@ -50,7 +59,10 @@ def test_a_chosen_kind_overrides_the_settings_that_it_does_not_use(preset, sets,
         (AWS, "backup.credentials and backup.identity are both missing"),
         ([*AWS, "backup.identity.role=db"], "backup.identity lacks the key eks.amazonaws.com/role-arn"),
         ([*AWS, IDENTITY.replace("role/", "user/")], "backup.identity has 'arn:"),
-        (["backup.kind=gcs", "backup.bucket=acme-db", IDENTITY], "backup.identity lacks the key iam.gke.io/"),
+        (
+            ["backup.kind=gcs", "backup.bucket=acme-db", "backup.passphrase_secret=passphrase", IDENTITY],
+            "backup.identity lacks the key iam.gke.io/",
+        ),
         (["tls.secret=own", "tls.names=db.example.org"], "tls.names has no effect"),
         (["tls.secret=own", "tls.authority=2"], "tls.authority has no effect"),
         (["tls.mode=disable", "tls.valid_min=600"], "tls.valid_min has no effect"),

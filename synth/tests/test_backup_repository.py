@@ -19,7 +19,12 @@ from synth.tests.test_dist import valid
 
 Docs = list[dict[str, Any]]
 LINEAGE = "20261218-210405-3f9c"
-S3 = ("backup.kind=s3", "backup.bucket=acme-db", "backup.endpoint=s3.eu-central-1.amazonaws.com")
+S3 = (
+    "backup.kind=s3",
+    "backup.bucket=acme-db",
+    "backup.passphrase_secret=passphrase",
+    "backup.endpoint=s3.eu-central-1.amazonaws.com",
+)
 
 
 @pytest.fixture(scope="module")
@@ -162,7 +167,7 @@ def test_s3_credentials_workload_identity_and_a_disabled_restore_test_reach_the_
     assert account["metadata"]["annotations"]["eks.amazonaws.com/role-arn"] == "arn:aws:iam::1:role/db"
     pod = one(docs, "StatefulSet", "postgres")["spec"]["template"]["spec"]
     sources = next(each for each in pod["volumes"] if each["name"] == "backup")["projected"]["sources"]
-    assert [each["secret"]["name"] for each in sources] == ["kube-flask-backup", "store-keys"]
+    assert [each["secret"]["name"] for each in sources] == ["passphrase", "store-keys"]
     test = one(docs, "CronJob", "restore-test")["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     assert (test["serviceAccountName"], test["automountServiceAccountToken"]) == ("postgres", False)
     backup = agents(*S3).backup
@@ -170,5 +175,10 @@ def test_s3_credentials_workload_identity_and_a_disabled_restore_test_reach_the_
 
 
 def test_a_non_aws_endpoint_may_have_a_port_and_no_region() -> None:
-    backup = agents("backup.kind=s3", "backup.bucket=acme-db", "backup.endpoint=minio.corp:9000").backup
+    backup = agents(
+        "backup.kind=s3",
+        "backup.bucket=acme-db",
+        "backup.passphrase_secret=passphrase",
+        "backup.endpoint=minio.corp:9000",
+    ).backup
     assert (backup.host, backup.port, backup.region) == ("minio.corp", 9000, "us-east-1")

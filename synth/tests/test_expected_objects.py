@@ -27,7 +27,12 @@ EVERYTHING = [
 LITTLE = ["cluster_scoped=false", "todo.enabled=false", "postgres.readers=0", "tls.mode=disable"]
 OWN_SECRETS = [
     *("secret=mine", "tls.secret=certificate", "images.pull_secret=pull"),
-    *("backup.kind=gcs", "backup.bucket=acme", "backup.credentials=keys"),
+    *(
+        "backup.kind=gcs",
+        "backup.bucket=acme",
+        "backup.passphrase_secret=passphrase",
+        "backup.credentials=keys",
+    ),
 ]
 WORKLOADS = ("StatefulSet", "Deployment")
 
@@ -114,7 +119,7 @@ def test_every_deleted_secret_is_named_with_a_remedy(applied):
     for name in secrets_of(applied):
         [problem] = status(applied, deleted={"kind": "Secret", "metadata": {"name": name}})
         assert (problem.what, problem.is_note) == (f"missing: Secret {name}", False)
-        is_generated = name == applied.settings.secret or bool(re.search(r"db-|-backup$", name))
+        is_generated = name == applied.settings.secret or bool(re.search(r"db-|-backup$|^passphrase$", name))
         assert ("ha secrets recover" in problem.command) is is_generated
 
 

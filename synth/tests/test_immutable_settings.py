@@ -9,7 +9,13 @@ from synth.tests.platform import Platform
 
 WRONG = (
     *("postgres.nodes=1", "cluster_domain=corp.internal", "tls.mode=require"),
-    *("site.name=west", "site.first=east", "backup.kind=gcs", "backup.bucket=acme"),
+    *(
+        "site.name=west",
+        "site.first=east",
+        "backup.kind=gcs",
+        "backup.bucket=acme",
+        "backup.passphrase_secret=passphrase",
+    ),
     *("postgres.version=18", "storage.size=50Gi", "storage.class_name=fast"),
 )
 

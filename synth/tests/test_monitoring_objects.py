@@ -13,7 +13,13 @@ from synth.settings import Settings
 from synth.settings.load import UsageError, load
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "monitoring.md").read_text()
-WEST = ["backup.kind=gcs", "backup.bucket=acme-db", "site.name=west", "site.first=east"]
+WEST = [
+    "backup.kind=gcs",
+    "backup.bucket=acme-db",
+    "backup.passphrase_secret=passphrase",
+    "site.name=west",
+    "site.first=east",
+]
 ENABLED = [f"monitoring.{one}=true" for one in ("pod_monitor", "alerts", "dashboard")]
 
 

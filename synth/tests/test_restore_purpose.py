@@ -8,7 +8,7 @@ from synth.settings.load import UsageError, from_mapping
 from synth.settings.warnings.backup import backup_notes
 
 LINEAGE = "20261218-210405-3f9c"
-BUCKET = {"backup": {"kind": "gcs", "bucket": "acme-db"}}
+BUCKET = {"backup": {"kind": "gcs", "bucket": "acme-db", "passphrase_secret": "passphrase"}}
 SITE = {"site": {"name": "east", "first": "east"}}
 WEB = {"databases": {"shop": {}}, "roles": {"shop": {"namespaces": ["web"]}}}
 

@@ -107,7 +107,16 @@ def test_the_agents_get_every_value_of_the_bitnami_profile() -> None:
 
 @pytest.mark.parametrize("group", ["postgres", "timing", "pgpool", "pooled", "backup"])
 def test_the_agents_read_a_group_as_it_is_written(group: str) -> None:
-    written = ha_json(load(sets=["backup.kind=gcs", "backup.bucket=acme", "backup.path=db"]))
+    written = ha_json(
+        load(
+            sets=[
+                "backup.kind=gcs",
+                "backup.bucket=acme",
+                "backup.passphrase_secret=passphrase",
+                "backup.path=db",
+            ]
+        )
+    )
     in_effect = {name: value for name, value in written[group].items() if f"{group}.{name}" not in RETIRED}
     assert asdict(getattr(AgentSettings.parse(written, Secrets(), "postgres-0"), group)) == in_effect
 

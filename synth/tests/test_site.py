@@ -6,7 +6,7 @@ from synth.constructs import backup_config
 from synth.constructs.agent_config import ha_json
 from synth.settings.load import UsageError, load
 
-BUCKET = ["backup.kind=gcs", "backup.bucket=acme-db"]
+BUCKET = ["backup.kind=gcs", "backup.bucket=acme-db", "backup.passphrase_secret=passphrase"]
 WEST = ["site.name=west", "site.first=east"]
 
 
@@ -30,6 +30,6 @@ def test_the_agents_get_the_setting_only_if_it_is_used():
     assert ha_json(load(sets=[*BUCKET, *WEST]))["site"] == {"name": "west", "first": "east"}
 
 
-def test_only_the_first_site_generates_a_passphrase():
-    assert backup_config.keys(load(sets=[*BUCKET, *WEST, "site.name=east"]))
+def test_no_site_generates_a_passphrase():
+    assert not backup_config.keys(load(sets=[*BUCKET, *WEST, "site.name=east"]))
     assert not backup_config.keys(load(sets=[*BUCKET, *WEST]))

@@ -12,7 +12,6 @@ import yaml
 from cluster.importer import command
 from cluster.importer.values import at
 from e2e.clients.page import sections
-from synth import passphrase
 from synth.settings.load import load
 
 PAGE = sections(Path(__file__).parents[3] / "docs" / "how-to" / "bitnami.md")
@@ -111,17 +110,6 @@ def test_the_size_of_the_volumes_decides_the_recommendation(capsys, size, option
     assert f"{says}, because" in capsys.readouterr().out
     assert load(file=Path("my.yaml")).move.pause is (way == "pause")
     assert ("ha move restart" in steps[SWITCH]) is (way == "online")
-
-
-@pytest.mark.parametrize("name", ["db", "postgres"])
-@pytest.mark.parametrize("has_backups", [True, False])
-def test_the_first_step_says_to_save_the_passphrase_if_backups_are_on(capsys, has_backups, name):
-    steps = imported(
-        {"values.yaml": f"{{backup: {{enabled: {has_backups}}}, fullnameOverride: {name}}}"}, *NAMES
-    )
-    secret = passphrase.secret_name(load(file=Path("my.yaml")))
-    assert (passphrase.command("kubectl -n shop", secret) in steps[ADD]) is has_backups
-    assert (passphrase.SAVE in capsys.readouterr().out) is has_backups
 
 
 def test_an_old_version_cannot_move_online(capsys):
