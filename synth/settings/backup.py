@@ -145,7 +145,7 @@ class Backup:
     A `volume` is in this Kubernetes cluster, and is lost with it.
     """
     bucket: Annotated[str, Text(BUCKET, "the name of a bucket", optional=True), BeforeValidator(_bucket)] = ""
-    """The bucket (`s3`, `gcs`) or container (`azure`). It must exist."""
+    """The bucket (`s3`, `gcs`) or container (`azure`). It must exist. An S3 bucket's name cannot have a dot."""
     endpoint: Annotated[
         str, Text(ENDPOINT, "a host name, optionally with a port", optional=True), BeforeValidator(_endpoint)
     ] = ""
@@ -229,6 +229,9 @@ class Backup:
         require(is_object_storage or not self.bucket, "bucket", only_object_storage)
         require(is_object_storage or not self.path, "path", only_object_storage)
         is_s3 = self.kind == "s3"
+        # pgBackRest 2.55 accepts such a bucket only without verifying TLS, in either URI style.
+        why = f"is {self.bucket}, but pgBackRest refuses an S3 bucket with a dot in its name; use one without dots"
+        require(not is_s3 or "." not in self.bucket, "bucket", why)
         require(not is_s3 or bool(self.endpoint), "endpoint", "is missing; write the S3 server's host name")
         for setting, value in (("endpoint", self.endpoint), ("region", self.region)):
             require(is_s3 or not value, setting, f"applies only to s3, but kind is {self.kind}")

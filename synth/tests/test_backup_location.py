@@ -23,6 +23,7 @@ COPY = ["backup.kind=volume", "backup.namespace=kube-flask"]
     ("sets", "path"),
     [
         (GCS, None),
+        ([*GCS, "backup.bucket=db.acme.org"], None),
         ([*GCS, "backup.path=kube-flask"], None),
         ([*GCS, "backup.path=prod/db/"], "/prod/db"),
         ([*GCS, "backup.path=/"], "/"),
@@ -80,6 +81,7 @@ def test_an_endpoint_gives_host_port_and_region(endpoint, host, port, region):
         ([*S3, "backup.endpoint=acme-db.s3.amazonaws.com"], "bucket's name; write s3.amazonaws.com"),
         ([*S3, "backup.endpoint=s3.eu-west-1.amazonaws.com", "backup.region=us-east-1"], "is in eu-west-1"),
         ([*GCS, "backup.bucket=gs://acme-db/prod/db"], "write acme-db, and set backup.path to prod/db"),
+        ([*S3, "backup.endpoint=minio", "backup.bucket=db.acme.org"], "refuses an S3 bucket with a dot"),
         ([*GCS, "backup.path=a/../b"], "write a folder"),
         ([*GCS, "backup.path=a//b"], "write a folder"),
         ([*GCS, "backup.path=a\nrepo1-cipher-type=none"], "write a folder"),
