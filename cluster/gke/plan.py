@@ -20,8 +20,8 @@ READER = "roles/artifactregistry.reader"
 REACHABLE = frozenset({"RUNNING", "RECONCILING", "DEGRADED"})
 """The cluster states in which the API server normally responds."""
 GLOBAL_CPUS = "CPUS_ALL_REGIONS"
-VOLUMES_GB = 60
-"""Total size of the three database disks of the preset `gke`."""
+VOLUMES_GB = 100
+"""Total size of the three database disks and the backup disk of the preset `gke`."""
 QUOTA_ADVICE = "request an increase under IAM & Admin > Quotas in the console"
 
 
