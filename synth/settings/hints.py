@@ -57,6 +57,7 @@ ELSEWHERE = {
         "name it in roles.{entry}.password_from, or create the Secret db-{entry} yourself; see docs/how-to/roles.md"
     ),
     r"roles\.[^.]*\.access\..*": "access covers a whole database; grant a schema or a table with SQL",
+    r"pgpool\.pooledreset": "port 6432 needs no reset; remove it",
     r"preset": "write `preset` at the top level of a file, or use --preset",
     r"(.*\.)?(sidecars?|(init|extra)?containers|(extra)?env(vars|from)?|(extra)?volume(s|mounts))": PATCH,
     r"(.*\.)?((node|pod|podanti)?affinity|topologyspread(constraints)?|(pod|container)?securitycontext)": PATCH,

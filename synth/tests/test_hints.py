@@ -24,6 +24,7 @@ HINTS = {
     "todo: {pods: {affinity: {}}}": "use `patches`",
     "commonLabels: {team: db}": "use `patches`",
     "backup: {ca_secret: corp}": "put the CA as ca.crt into the Secret of backup.credentials",
+    "pgpool: {pooled_reset: false}": "port 6432 needs no reset",
     "backup: {path_style: true}": "path style is used automatically",
     "postgres: {resources: {limits: {}}}": "cpu_limit and memory_limit for limits",
     "postgres: {nodeSelector: {}}": "did you mean postgres.pods.node_selector?",
