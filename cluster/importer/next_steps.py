@@ -243,7 +243,7 @@ def _back_from_switch(run: Commands) -> Iterator[Part]:
     delivery = run.delivery
     yield "The old database serves again. After the switch, `ha move reopen` copies the later writes back."
     yield "A second attempt needs `ha move start` before step 2. After a switch, first drop kube-flask's databases."
-    reopen = [old_objects.save_secrets(run), run.ha_move("reopen")]
+    reopen = [old_objects.save_secrets(run), run.ha_move("reopen --yes")]
     deliver = [
         *run.edit("--undo", delivery.settings_edits(2), delivery.chart_edits(2)),
         run.synth(1),
@@ -282,7 +282,7 @@ def _back_from_add(run: Commands) -> Iterator[Part]:
         # Without the forwarders, only the old pgpool serves the application.
         run.require("jsonpath={.status.readyReplicas}", _old_pgpool(run)),
         old_objects.save_secrets(run),
-        run.ha_move("stop"),
+        run.ha_move("stop --yes"),
         *[record] * (not delivery.is_gitops),
         run.kubectl(f"scale deployment/{forwarders} --replicas=0"),
         *[run.wait("delete", "pod -l kube-flask/move-forwarder")] * (not delivery.is_gitops),
