@@ -126,7 +126,12 @@ class Instance:
         self.control.sampler.measure = self.volume.disk_space
         if settings.backup.on:
             self.control.restoring = Restoring(
-                settings, self.volume, self.heartbeat.beat, self.why_cancelled, installation=self.installation
+                settings,
+                self.volume,
+                self.heartbeat.beat,
+                self.why_cancelled,
+                installation=self.installation,
+                say=lambda note: self.control.sampler.idle("starting", note),
             )
         self.backups = Backups(
             settings,

@@ -175,8 +175,12 @@ class Restoring:
         unwanted: Callable[[], str | None],
         look: Callable[[Path, Connect], None] = lambda folder, connect: None,
         installation: InstallationState | None = None,
+        say: Callable[[str], None] = lambda note: None,
     ) -> None:
-        """unwanted: returns why to abandon the restore. installation: the agent's; a scratch pod has none."""
+        """unwanted: returns why to abandon the restore. installation: the agent's; a scratch pod has none.
+
+        say: puts a note into the instance's status.
+        """
         self._installation = installation
         self._settings = settings
         self._volume = volume
@@ -185,13 +189,13 @@ class Restoring:
         self._look = look
         """Called with PostgreSQL's socket folder while the restored databases run, before any client can connect."""
         self.tool = ArchiveReader(settings, beat=beat)
-        self._empty_start = EmptyStart(self.tool, installation_of(settings), beat, unwanted)
+        self._empty_start = EmptyStart(self.tool, installation_of(settings), beat, unwanted, say)
 
     @property
     def target(self) -> RecoveryTarget | None:
         """The lineage and target to restore, or None if the cluster starts with initdb.
 
-        If nothing asks for either, the backup repository decides, and this waits for it for a limited time.
+        If nothing asks for either, the backup repository decides, and this waits until it responds. Raises Abandoned.
         """
         try:
             return RecoveryTarget(**json.loads((self._volume.root / TARGET).read_text()))

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from ha.backup.catalog import Backup, Stanza
-from ha.backup.restore.empty_start import PATIENCE_S, RECHECK_S
+from ha.backup.restore.empty_start import RECHECK_S
 from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable, keep_target
 from ha.backup.succession import History
 from ha.base.settings import SettingsError
@@ -22,10 +22,10 @@ AWAY = OSError("unable to get address")
 def restoring(world, monkeypatch):
     """Return a function that builds a Restoring. The repository gives these answers, and then repeats the last."""
 
-    def build(*answers, lineage=""):
+    def build(*answers, lineage="", say=lambda note: None):
         instance, left = world.instance, list(answers)
         settings = replace(instance.settings, backup=backup_settings("volume", lineage=lineage))
-        made = Restoring(settings, instance.volume, lambda: None, instance.why_cancelled)
+        made = Restoring(settings, instance.volume, lambda: None, instance.why_cancelled, say=say)
 
         def stanzas(**_):
             if isinstance(answer := left.pop(0) if len(left) > 1 else left[0], Exception):
@@ -63,7 +63,7 @@ def test_existing_backups_prevent_an_empty_start(world, restoring, found, words)
     for _ in range(3):
         with pytest.raises(Unreachable, match=words):
             made.run(made.target)
-        world.sleep(PATIENCE_S + 1)
+        world.sleep(RECHECK_S + 1)
 
 
 def test_the_cluster_starts_once_the_backups_are_deleted(world, restoring):
@@ -73,11 +73,20 @@ def test_the_cluster_starts_once_the_backups_are_deleted(world, restoring):
     assert made.target is None
 
 
-def test_an_unreachable_repository_delays_the_first_start_only_once(world, restoring, caplog):
-    made, began = restoring(AWAY), world.now
-    assert (made.target, made.target) == (None, None)
-    assert PATIENCE_S < world.now - began < PATIENCE_S + 5
-    assert "starting empty, although" in caplog.text
+@pytest.mark.parametrize(("found", "starts_empty"), [([], True), ([OWN], False)])
+def test_an_unreadable_repository_is_awaited_for_as_long_as_it_takes(world, restoring, found, starts_empty):
+    notes, began = [], world.now
+    made = restoring(*[AWAY] * 300, found, say=notes.append)
+    assert (made.target is None) is starts_empty
+    assert world.now - began > 3600
+    assert "unable to get address" in notes[-1]
+    assert "restore.lineage to none" in notes[-1]
+
+
+def test_a_repository_that_starts_with_the_cluster_delays_it_no_further(world, restoring):
+    began = world.now
+    assert restoring(*[AWAY] * 20, []).target is None
+    assert world.now - began <= 21
 
 
 def test_a_terminating_pod_does_not_start_empty(world, restoring):
@@ -88,6 +97,7 @@ def test_a_terminating_pod_does_not_start_empty(world, restoring):
 
 def test_the_operators_choice_counts(world, restoring):
     assert restoring([OWN], lineage="none").target is None
+    assert restoring(AWAY, lineage="none").target is None
     made = restoring([OWN])
     assert made.target.lineage == ""
     keep_target(world.instance.volume, chosen := RecoveryTarget(LINEAGE, "latest"))
