@@ -28,7 +28,6 @@ __all__ = [
     "left_behind",
     "newer_data_warning",
     "possibly_own",
-    "silent_for",
 ]
 
 CURRENT, NONE = "current", "none"
@@ -151,23 +150,6 @@ def current(histories: Sequence[History], installation: str) -> str:
             "Name one, with `ha restore --at latest --lineage` or with the setting restore.lineage"
         )
     return last[0].lineage
-
-
-def silent_for(histories: Sequence[History], family: Collection[str], now: float) -> float:
-    """Return for how many seconds the cluster that wrote these lineages has certainly archived nothing.
-
-    It may have gone on in a later lineage, which says what it continues only once it has a readable backup.
-    """
-    if not any(one.lineage in family for one in histories):
-        return 0.0
-    possible = [
-        one
-        for one in histories
-        if one.lineage in family
-        or (not _is_copy(one) and one.family & set(family))
-        or (not one.stanza.installation and one.lineage > newest(family))
-    ]
-    return 0.0 if any(one.stanza.why for one in possible) else now - max(one.written for one in possible)
 
 
 def _has_newer_data(other: History, chosen: History) -> bool:

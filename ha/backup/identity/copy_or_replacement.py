@@ -2,6 +2,8 @@
 
 Names cannot tell, because a restore or a volume snapshot copies them along with the data. So each installation has an
 ID that is bound to its place in a Kubernetes cluster. Data that turns up in another place gets another ID.
+
+A source's silence in the backup repository shows nothing: the repository may be a clone too, or out of its reach.
 """
 
 from __future__ import annotations
@@ -13,7 +15,6 @@ from enum import StrEnum
 from typing import Any, NamedTuple
 
 __all__ = [
-    "SILENT_S",
     "Installation",
     "Place",
     "Standing",
@@ -23,8 +24,6 @@ __all__ = [
     "while_moved",
 ]
 
-SILENT_S = 1800
-"""A source that has archived nothing for this long counts as failed. An idle one archives every 10 minutes."""
 CLOCKS_S = 60
 """How far the repository's clock may be ahead of the nodes' clocks."""
 
@@ -38,7 +37,10 @@ class Standing(StrEnum):
     UNDECIDED = "undecided"
     """A copy or a replacement. It is treated as a copy until the setting `restore.purpose` decides."""
     MOVED = "moved"
-    """The volumes have their old name in another Kubernetes cluster: it was rebuilt, or they are clones."""
+    """The volumes have their old name in another Kubernetes cluster: it was rebuilt, or they are clones.
+
+    It runs no jobs and claims no site until `restore.purpose` decides. Unlike a copy, it retires when it is deposed.
+    """
 
 
 class Place(NamedTuple):
@@ -153,17 +155,17 @@ def at_start(
     return found._decided(Standing(purpose))
 
 
-def after_restore(me: Installation, source: Installation, *, silent_s: float, is_own: bool) -> Installation:
+def after_restore(me: Installation, source: Installation, *, is_own: bool) -> Installation:
     """Return the identity of an installation that has restored `source`'s backup without `restore.purpose`.
 
-    silent_s: for how long the source has archived nothing. is_own: the data has been this installation's before.
+    is_own: the data has been this installation's before.
 
     | the first case that applies | standing |
     |---|---|
     | it is a copy, or an earlier decision left it undecided | kept |
     | the data is its own, and it has decided before | kept |
     | the data is its own | that of the backup if the IDs are equal, else original |
-    | the source may still run | undecided |
+    | the source was in another place, and so may still run | undecided |
     | the source was a copy or undecided | that of the source |
     | otherwise | replacement |
     """
@@ -173,26 +175,15 @@ def after_restore(me: Installation, source: Installation, *, silent_s: float, is
     if is_own:
         # The identity may have been lost with the volumes.
         return me._decided(source.standing if source.id == me.id else Standing.ORIGINAL)
-    # Two installations cannot run in one place. In another Kubernetes cluster, only the source's silence is evidence.
-    took_its_place = source.place.is_same(me.place)
-    took_its_name_after_a_failure = source.place.name == me.place.name and silent_s > SILENT_S
-    if not (took_its_place or took_its_name_after_a_failure):
+    if not source.place.is_same(me.place):
         return me._decided(Standing.UNDECIDED, source.place.name)
     # A copy that restores its own backups remains a copy.
     return me._decided(source.standing if source.is_inert else Standing.REPLACEMENT, source.place.name)
 
 
-def while_moved(me: Installation, written: float, silent_s: float) -> Installation:
-    """Return the identity of a moved installation.
-
-    written: the Unix time of the last WAL in the lineage that it has left. silent_s: for how long nothing that may be
-    its source has archived.
-    """
-    if not me.is_moved:
-        return me
-    if written > me.since + CLOCKS_S:
-        return me._decided(Standing.COPY)
-    return me._decided(Standing.REPLACEMENT) if silent_s > SILENT_S else me
+def while_moved(me: Installation, written: float) -> Installation:
+    """Return the identity of a moved installation. written: the Unix time of the last WAL of its former lineage."""
+    return me._decided(Standing.COPY) if me.is_moved and written > me.since + CLOCKS_S else me
 
 
 def agreed(me: Installation, peers: Iterable[Installation], *, has_older_peer: bool = False) -> Installation:

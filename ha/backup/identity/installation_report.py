@@ -9,7 +9,7 @@ from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
 from ha.backup.catalog import Stanza
-from ha.backup.identity.copy_or_replacement import SILENT_S, Installation, Standing
+from ha.backup.identity.copy_or_replacement import Installation, Standing
 from ha.net.http import PREFIX
 
 __all__ = ["identity_family", "installation_warnings", "why_not_deletable"]
@@ -29,12 +29,12 @@ def installation_warnings(nodes: Iterable[AgentStatus]) -> list[str]:
         return []
     me, runs_jobs = Installation.from_json(reported), reported["runs_jobs"]
     source = me.source or "another installation"
+    jobs = "" if runs_jobs else ", and runs no subscription or pg_cron job"
     if me.standing is Standing.MOVED:
         return [
-            f"the volumes come from {source} in another Kubernetes cluster, which may still run. Backups, if enabled, "
-            f"go to a new lineage, and a standby site follows that after {SILENT_S // 60} minutes. {DECIDE}"
+            f"the volumes come from {source} in another Kubernetes cluster, which may still run. So this installation "
+            f"backs up into a new lineage, takes no site's place{jobs}. {DECIDE}"
         ]
-    jobs = "" if runs_jobs else ", and runs no subscription or pg_cron job"
     if me.standing is Standing.UNDECIDED:
         return [
             f"the data comes from {source}, which may still run. So this installation takes no part in `site`, "

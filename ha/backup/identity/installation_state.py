@@ -26,7 +26,7 @@ from ha.backup.identity.copy_or_replacement import (
 )
 from ha.backup.lineage import LINEAGE, began
 from ha.backup.pgbackrest import PgBackRest
-from ha.backup.succession import History, installation_at, installation_of, silent_for
+from ha.backup.succession import History, installation_at, installation_of
 from ha.base.atomic_file import AtomicFile
 from ha.base.settings import Settings
 from ha.net.kubernetes import ACCOUNT
@@ -152,14 +152,13 @@ class InstallationState:
         self,
         stanza: Stanza,
         histories: Sequence[History],
-        read_at: float,
         owners: Collection[str],
         replaced: str,
     ) -> None:
         """Decide what a restore of this stanza makes the installation.
 
-        histories: all lineages, as of the Unix time `read_at`. owners: the IDs that the restored database has for its
-        lineages. replaced: the lineage of the data that a restore in place replaces, or "".
+        histories: all lineages. owners: the IDs that the restored database has for its lineages.
+        replaced: the lineage of the data that a restore in place replaces, or "".
         """
         if self._settings.restore_purpose:
             return
@@ -168,8 +167,7 @@ class InstallationState:
         # The sites write each other's lineages.
         is_own = self.now.id in owners or bool(replaced and (before & family or self._settings.site))
         source = stanza.owner or Installation(place=Place(stanza.installation))
-        silent_s = silent_for(histories, family, read_at)
-        self.change(lambda me: after_restore(me, source, silent_s=silent_s, is_own=is_own))
+        self.change(lambda me: after_restore(me, source, is_own=is_own))
 
     def watch_source(self, tool: PgBackRest, own: str, continues: Sequence[str]) -> None:
         """After a move, find out whether the source still archives. Raises CommandFailed, OSError and ValueError.
@@ -188,8 +186,7 @@ class InstallationState:
         ]
         left = [one for one in others if one.lineage in continues and _began_before(one.lineage, me.since)]
         written = max((one.written for one in left), default=0.0)
-        silent_s = silent_for(others, continues, time.time())
-        self.change(lambda now: while_moved(now, written, silent_s))
+        self.change(lambda now: while_moved(now, written))
 
     @property
     def active_id(self) -> str:
@@ -199,7 +196,8 @@ class InstallationState:
     @property
     def may_run_jobs(self) -> bool:
         """Whether subscriptions, pg_cron jobs and a migration may reach other systems."""
-        return (not self.now.is_inert or self._settings.restore_run_jobs) and not self.is_deposed()
+        may_be_copy = self.now.is_inert or self.now.is_moved
+        return (not may_be_copy or self._settings.restore_run_jobs) and not self.is_deposed()
 
     def server_parameters(self) -> dict[str, str]:
         """Return the parameters with which PostgreSQL must start now. They override all others."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import logging
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import asdict, dataclass
@@ -225,14 +224,14 @@ class Restoring:
         chosen = intact_first(chosen, spans)
         timeline = tool.timeline(stanza)
         # Read this first, so that a failed request does not waste a restore of hours.
-        histories, read_at = tool.histories() if self._installation else [], time.time()
+        histories = tool.histories() if self._installation else []
         owners = self._restore_one_of(chosen, stanza, spans, wanted, timeline)
         # The other instances match this volume. Without space for their clones, the primary could commit nothing.
         grow_if_short(self._volume, self._beat)
         former = self._volume.root / REPLACED
         if self._installation:
             replaced = former.read_text() if former.exists() else ""
-            self._installation.restored(stanza, histories, read_at, owners, replaced)
+            self._installation.restored(stanza, histories, owners, replaced)
         self._volume.adopt_incoming()
         (self._volume.root / TARGET).unlink(missing_ok=True)
         former.unlink(missing_ok=True)

@@ -11,7 +11,6 @@ import pytest
 from ha.backup.catalog import Stanza, _owner, annotation_options
 from ha.backup.identity import installation_state
 from ha.backup.identity.copy_or_replacement import (
-    SILENT_S,
     Installation,
     Place,
     Standing,
@@ -80,24 +79,20 @@ def test_a_restore_of_a_named_lineage_is_inert_until_the_setting_is_gone():
 
 
 @pytest.mark.parametrize(
-    ("here", "source", "silent_s", "standing"),
+    ("here", "source", "standing"),
     [
-        (HERE, SOURCE, 0, REPLACEMENT),
-        (REINSTALLED, SOURCE, 0, REPLACEMENT),
-        (REINSTALLED, replace(SOURCE, standing=COPY), 0, COPY),
-        (BESIDE, SOURCE, 0, UNDECIDED),
-        (BESIDE, SOURCE, 10 * SILENT_S, UNDECIDED),
-        (REBUILT, SOURCE, 700, UNDECIDED),
-        (REBUILT, SOURCE, SILENT_S + 1, REPLACEMENT),
-        (HERE, Installation(place=Place(HERE.name)), 700, UNDECIDED),
+        (HERE, SOURCE, REPLACEMENT),
+        (REINSTALLED, SOURCE, REPLACEMENT),
+        (REINSTALLED, replace(SOURCE, standing=COPY), COPY),
+        (BESIDE, SOURCE, UNDECIDED),
+        (REBUILT, SOURCE, UNDECIDED),
+        (HERE, Installation(place=Place(HERE.name)), UNDECIDED),
     ],
 )
 @pytest.mark.parametrize("names_lineage", [False, True])
-def test_a_restore_replaces_only_a_source_that_cannot_be_running(
-    here, source, silent_s, standing, names_lineage
-):
+def test_a_restore_replaces_only_a_source_that_cannot_be_running(here, source, standing, names_lineage):
     me = start(here=here, has_data=False, names_lineage=names_lineage)
-    found = after_restore(me, source, silent_s=silent_s, is_own=False)
+    found = after_restore(me, source, is_own=False)
     assert found.standing is standing
     assert agreed(me, [found]) == found
 
@@ -105,30 +100,24 @@ def test_a_restore_replaces_only_a_source_that_cannot_be_running(
 @pytest.mark.parametrize("standing", [ORIGINAL, COPY])
 def test_an_installation_that_has_lost_all_volumes_is_again_what_it_was(standing):
     emptied = start(has_data=False, names_lineage=True)
-    assert (
-        after_restore(emptied, replace(SOURCE, standing=standing), silent_s=0, is_own=True).standing
-        is standing
-    )
+    assert after_restore(emptied, replace(SOURCE, standing=standing), is_own=True).standing is standing
 
 
 def test_a_declared_copy_stays_one_when_it_restores_its_source_again():
     copy = start(here=BESIDE, has_data=False, purpose="copy")
-    assert after_restore(copy, SOURCE, silent_s=0, is_own=True) == copy
+    assert after_restore(copy, SOURCE, is_own=True) == copy
 
 
 @pytest.mark.parametrize("standing", Standing)
 def test_a_restore_in_place_changes_nothing(standing):
     me = replace(SOURCE, standing=standing, revision=1)
-    assert after_restore(me, start(here=BESIDE), silent_s=0, is_own=True) == me
+    assert after_restore(me, start(here=BESIDE), is_own=True) == me
 
 
-@pytest.mark.parametrize(
-    ("written", "silent_s", "standing"),
-    [(90, 700, MOVED), (130, 700, MOVED), (700, 100, COPY), (90, 1 + SILENT_S, REPLACEMENT)],
-)
-def test_moved_volumes_watch_their_source(written, silent_s, standing):
-    assert while_moved(start(SOURCE, REBUILT), written, silent_s).standing is standing
-    assert while_moved(SOURCE, written, silent_s) == SOURCE
+@pytest.mark.parametrize(("written", "standing"), [(0, MOVED), (130, MOVED), (700, COPY)])
+def test_moved_volumes_watch_their_source(written, standing):
+    assert while_moved(start(SOURCE, REBUILT), written).standing is standing
+    assert while_moved(SOURCE, written) == SOURCE
 
 
 @pytest.mark.parametrize("names_lineage", [False, True])
@@ -192,6 +181,22 @@ def warned(state):
     return " ".join(installation_warnings([{"role": "primary", "installation": state.status()}]))
 
 
+def test_a_reinstall_in_the_same_cluster_runs_its_jobs(agent):
+    agent(HERE)
+    assert agent(REINSTALLED).server_parameters() == {}
+
+
+def test_volumes_in_another_cluster_run_no_job_until_a_setting_says_so(agent):
+    agent(HERE)
+    clone = agent(REBUILT)
+    clone.watch_source(repository(old=SILENT), OWN, [OLD])
+    for started in (clone, agent(REBUILT)):
+        assert (started.server_parameters(), started.may_run_jobs) == (NO_JOBS, False)
+        assert "runs no subscription or pg_cron job. Set restore.purpose" in warned(started)
+    assert agent(REBUILT, restore_run_jobs=True).server_parameters() == {}
+    assert agent(REBUILT, restore_purpose="replacement").server_parameters() == {}
+
+
 def test_cloned_volumes_run_no_job_until_a_setting_says_so_and_remember_it(agent):
     source = agent(HERE)
     assert (source.server_parameters(), warned(source)) == ({}, "")
@@ -240,21 +245,13 @@ def lineage(name, continues=(), owner=SOURCE):
     return Stanza(name, installation=owner.place.name, continues=continues, owner=owner)
 
 
-SILENT = lineage(OLD), 2 * SILENT_S
+SILENT = lineage(OLD), 86400
 
 
 @pytest.mark.parametrize(
     ("there", "is_deposed", "standing"),
     [
-        ({"old": SILENT}, False, REPLACEMENT),
-        (
-            {"old": SILENT, "copy": (lineage(NEXT, (OLD,), replace(SOURCE, standing=COPY)), 0)},
-            False,
-            REPLACEMENT,
-        ),
-        ({"old": SILENT, "without a backup": (Stanza(NEXT), 0)}, False, MOVED),
-        ({"old": SILENT, "renamed": (lineage(NEXT, (OLD,), start(here=BESIDE)), 0)}, False, MOVED),
-        ({"unreadable": (Stanza(OLD, why="403"), 2 * SILENT_S)}, False, MOVED),
+        ({"a cloned repository never changes": SILENT}, False, MOVED),
         ({}, False, MOVED),
         ({"old": (lineage(OLD), -100)}, False, COPY),
         ({"the other site": (lineage(OLD), -100)}, True, MOVED),
@@ -277,7 +274,7 @@ def test_a_restore_of_another_installations_backup_is_own_only_for_related_data(
 ):
     me, theirs = agent(BESIDE), lineage(OLD)
     tool = repository(old=(theirs, 0), next=(lineage(NEXT, (OLD,)), 0), own=(lineage(OWN, owner=me.now), 0))
-    me.restored(theirs, tool.histories(), time.time(), [me.now.id] * has_written_it, replaced)
+    me.restored(theirs, tool.histories(), [me.now.id] * has_written_it, replaced)
     assert me.now.is_inert is is_inert
 
 
