@@ -41,7 +41,7 @@ up: $(PROGRAM) ## create a local kind cluster and deploy PostgreSQL and the demo
 gke: $(PROGRAM) ## create a GKE cluster and deploy to it, see docs/how-to/gke.md [PROJECT=id REGION=us-central1]
 	@$(PY) -m cluster up --on gke --project "$(PROJECT)" $(if $(REGION),--region $(REGION))
 down: $(PROGRAM) ## delete the cluster and its data
-	@$(PY) -m cluster down
+	@$(PY) -m cluster down --yes
 status: $(PROGRAM) ## show the state of the cluster and which instance is primary
 	@$(PY) -m cluster status
 images: $(PROGRAM) ## build the images that dist/ uses [REGISTRY=host/path also pushes them, UPDATE=1 updates their packages]

@@ -150,9 +150,10 @@ def _define_status(command: argparse.ArgumentParser) -> None:
 
 def _define_down(command: argparse.ArgumentParser) -> None:
     command.description = (
-        "Delete the cluster that `up` created. On kind this deletes all data, without asking. "
-        "On GKE it asks first, and keeps the database disks unless you pass --delete-disks."
+        "Delete the cluster that `up` created, after a confirmation. On kind this deletes all data. "
+        "On GKE it keeps the database disks unless you pass --delete-disks."
     )
+    command.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     _add_cluster_options(command)
     gke.add_down_options(command)
 
@@ -169,6 +170,7 @@ def _define_grow(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--class", dest="storage_class", metavar="NAME", help="move the instances to this StorageClass"
     )
+    command.add_argument("--yes", action="store_true", help="with --class: do not ask for confirmation")
     command.set_defaults(usage_error=command.error)
     add_installation_options(command)
 
@@ -327,13 +329,13 @@ def _run(args: argparse.Namespace, console: Console) -> int:
         return status.show(settings, console)
     with exclusive_lock(settings):
         if args.command == "down":
-            return down.run(settings, console)
+            return down.run(settings, console, yes=args.yes)
         return _images(args, settings, console) if args.command == "images" else _up(settings, console)
 
 
 def _grow(args: argparse.Namespace, settings: Settings, target: dict[str, Any], console: Console) -> int:
     if args.storage_class is not None:
-        return storage_class.run(settings, console, args.storage_class, args.size, **target)
+        return storage_class.run(settings, console, args.storage_class, args.size, yes=args.yes, **target)
     if args.size is None:
         args.usage_error("the following arguments are required: SIZE or --class")
     return grow_volumes.run(settings, console, args.size, **target)

@@ -4,6 +4,8 @@ import select
 import sys
 from typing import TextIO
 
+from cluster.shell import StepFailed
+
 POLL_S = 0.1
 
 
@@ -17,3 +19,9 @@ def ask(prompt: str, to: TextIO | None = None) -> str:
     while sys.stdin.isatty() and not select.select([sys.stdin], [], [], POLL_S)[0]:
         pass
     return sys.stdin.readline().strip()
+
+
+def confirm(what: str, name: str) -> None:
+    """Have the user type the name of the namespace or cluster in which something is deleted. Raises StepFailed."""
+    if ask(f"{what} Type {name} to continue: ") != name:
+        raise StepFailed("nothing was deleted", f"type {name} in a terminal, or add --yes")

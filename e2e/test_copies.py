@@ -114,7 +114,7 @@ def test_copies_and_snapshots_leave_the_original_lineage_restorable(installation
     assert copy.start(OF_SOURCE, f"restore.lineage={first}") > first
     assert "restore.purpose" in copy.warnings()
     copy.assert_inert()
-    refused = copy.ha("backups", f"--forget={first}", typed=f"{first}\n")
+    refused = copy.ha("backups", f"--forget={first}", "--yes")
     assert (refused.returncode, "may be a copy" in refused.stderr) == (1, True)
 
     # Nor can a clone of the source's volume.

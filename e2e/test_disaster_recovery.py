@@ -156,6 +156,6 @@ def test_a_new_cluster_has_the_writes_from_after_an_upgrade(
 ) -> None:
     old_tag, new_tag = load_version_images(settings, shell)
     lineage = install_and_upgrade(operator, platform, old_tag, new_tag)
-    CommandRunner().run([settings.words("down"), f"{settings.words('up')} --until images"])
+    CommandRunner().run([f"{settings.words('down')} --yes", f"{settings.words('up')} --until images"])
     load_images.load(shell, settings, [f"{REPOSITORY}:{new_tag}"])
     restore(operator, platform, new_tag, lineage)

@@ -181,9 +181,9 @@ def test_a_table_is_restored(shop: OtherDeployment) -> None:
 
 def test_the_cluster_is_restored_in_place(shop: OtherDeployment) -> None:
     ha(shop, "backup", "--wait")
-    ha(shop, "restore", "--at=latest", typed="kube-flask\n")
+    ha(shop, "restore", "--at=latest", "--yes")
     shop.healthy_primary()
-    ha(shop, "restore", "--done")
+    ha(shop, "restore", "--done", "--yes")
     assert sql(shop, "TABLE orders") == "42"
 
 

@@ -97,7 +97,7 @@ def upgrade_under_writers(platform):
         content = platform.sql(primary, CHANGE, CONTENT)
         writers.keep_sessions(4, 0.2)
         writers.log_in_for_each_row(1, 1.0)
-        done = platform.ha("upgrade", typed="kube-flask\n")
+        done = platform.ha("upgrade", typed=f"{platform.deployment.namespace}\n")
         assert done.returncode == 0, done.stdout + done.stderr
         writers.wait_for_each()
     assert platform.wait_healthy()[0]["major"] == NEW

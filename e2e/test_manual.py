@@ -64,7 +64,10 @@ def replacements(settings: Settings) -> dict[str, str]:
         "{registry: host/path}": json.dumps(images),
         "--context NAME": f"--context {settings.context} --no-build",
         "kubectl -n kube-flask exec -it postgres-0 -- ha restore": (
-            f"echo kube-flask | kubectl -n {NAMESPACE} exec -i postgres-0 -- ha restore"
+            f"echo {NAMESPACE} | kubectl -n {NAMESPACE} exec -i postgres-0 -- ha restore"
+        ),
+        "kubectl -n kube-flask exec -it sts/postgres -c postgres -- ha restore": (
+            f"echo {NAMESPACE} | kubectl -n {NAMESPACE} exec -i sts/postgres -c postgres -- ha restore"
         ),
         "-n kube-flask": f"-n {NAMESPACE}",
         "namespace kube-flask": f"namespace {NAMESPACE}",

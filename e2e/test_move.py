@@ -127,7 +127,7 @@ def test_a_password_rotation_is_refused(migration: Migration, settings: Settings
 def test_stop_leaves_the_application_on_the_source(migration: Migration) -> None:
     ready(migration)
     known = len(migration.orders())
-    migration.ha("move", "stop")
+    migration.ha("move", "stop", "--yes")
     assert migration.source_sql(LEFTOVERS) == migration.target_sql(LEFTOVERS, database="postgres") == ""
     is_empty = "SELECT to_regclass('orders') IS NULL"
     eventually(lambda: migration.target_sql(is_empty), "t".__eq__, within=DEADLINES.healthy)
@@ -183,7 +183,7 @@ def test_no_write_is_lost_when_the_primary_is_killed(
 
 def test_the_copy_is_no_slower_than_a_dump(migration: Migration, measured: Measured) -> None:
     ready(migration)
-    migration.ha("move", "stop")
+    migration.ha("move", "stop", "--yes")
     tables = [BULK.format(number, BULK_ROWS) for number in range(BULK_TABLES)]
     migration.source_sql(*tables, "VACUUM (ANALYZE, PARALLEL 0)", "CHECKPOINT")
     measured("size_mb", int(migration.source_sql("SELECT pg_database_size('shop') >> 20")))

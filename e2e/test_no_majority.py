@@ -49,5 +49,5 @@ def test_ha_unlock_promotes_the_last_instance(
         lambda warnings: any(f"{old} has set aside pgdata.before" in one for one in warnings) == has_diverged,
         within=DEADLINES.served,
     )
-    kubectl("exec", left, "--container=postgres", "--", "ha", "restore", "--done")
+    kubectl("exec", left, "--container=postgres", "--", "ha", "restore", "--done", "--yes")
     assert not [one for one in status(kubectl, left)["warnings"] if "set aside" in one]

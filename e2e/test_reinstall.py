@@ -50,7 +50,7 @@ def test_a_reinstall_waits_and_nobody_names_a_lineage(platform):
         lambda status: "the backup repository has backups" in status,
         within=DEADLINES.healthy,
     )
-    done = platform.ha("restore", "--at=latest", typed="kube-flask\n")
+    done = platform.ha("restore", "--at=latest", "--yes")
     assert done.returncode == 0, done.stdout + done.stderr
 
     # Only the second lineage has this row.

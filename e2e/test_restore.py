@@ -58,7 +58,7 @@ def test_an_in_place_restore_recovers_a_dropped_table(target: KindTarget, kubect
     for _ in range(2):
         _drop_and_restore(target, kubectl)
         assert psql(kubectl, primary(target).name, "SHOW work_mem") == ["5MB"]
-    kubectl("exec", "postgres-0", "--container=postgres", "--", "ha", "restore", "--done")
+    kubectl("exec", "postgres-0", "--container=postgres", "--", "ha", "restore", "--done", "--yes")
     primary_name = primary(target).name
     psql(
         kubectl, primary_name, "DROP TABLE precious", "ALTER SYSTEM RESET work_mem", "SELECT pg_reload_conf()"

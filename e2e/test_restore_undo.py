@@ -35,7 +35,7 @@ def _has_a_backup(target: KindTarget, kubectl: Kubectl) -> None:
 
 
 def confirmed(kubectl: Kubectl, command: str) -> str:
-    """Run a command in a PostgreSQL pod with the cluster's name as its input, and return its output."""
+    """Run a command in a PostgreSQL pod with the namespace as its input, and return its output."""
     words = [
         *kubectl.program,
         "exec",

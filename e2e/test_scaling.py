@@ -253,7 +253,7 @@ def test_volumes_of_an_earlier_cluster_are_cloned(
         kubectl("exec", "postgres-0", "--", "sh", "-c", "echo kube-flask | ha restore --at latest")
         platform.primary(lambda primary: primary["leads"] == 0)
         platform.wait_for(3)
-        kubectl("exec", "postgres-0", "--", "ha", "restore", "--done")
+        kubectl("exec", "postgres-0", "--", "ha", "restore", "--done", "--yes")
         with recorded(WRITERS, MORE_PODS):
             platform.apply(five)
             platform.check(5)

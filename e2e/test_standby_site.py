@@ -250,7 +250,7 @@ def test_the_standby_follows_through_failovers_without_a_copy(sites):
     before = standby.identities()
     for _ in range(2):
         active.crash([active.await_phase("active")["primary"]])
-    assert standby.ha("restore", "--at=latest", typed="kube-flask\n").returncode == 1
+    assert standby.ha("restore", "--at=latest", "--yes").returncode == 1
     assert_follows(sites)
     assert standby.identities() == before
 

@@ -42,12 +42,12 @@ class Installation:
     def __init__(self, deployment: OtherDeployment) -> None:
         self.deployment = deployment
 
-    def ha(self, *words: str) -> str:
-        """Run `ha`, and answer its question for the cluster's name."""
+    def ha(self, *words: str, answer: str = NAMESPACE) -> str:
+        """Run `ha`, and answer its question for a confirmation."""
         pod = f"--namespace={NAMESPACE}", "exec", "--stdin", *IN_FIRST_POD[1:]
         done = subprocess.run(
             [*self.deployment.kubectl.program, *pod, "ha", *words],
-            input="kube-flask\n",
+            input=f"{answer}\n",
             capture_output=True,
             text=True,
             timeout=RESTORED_S,
@@ -85,9 +85,9 @@ class Installation:
         self.sql(f"INSERT INTO numbers VALUES ({number + 2})")
         return target
 
-    def restore(self, target: Target) -> None:
+    def restore(self, target: Target, answer: str = NAMESPACE) -> None:
         """Restore in place, and check which backup was used and which rows are there."""
-        self.ha("restore", f"--at={target.at}", f"--lineage={target.lineage}")
+        self.ha("restore", f"--at={target.at}", f"--lineage={target.lineage}", answer=answer)
         self.settled()
         used = re.findall(r"decision restore (\S+) of (\S+)", self.deployment("logs", "postgres-0"))
         assert (used[-1], self.rows()) == ((target.label, target.lineage), target.rows)
@@ -125,7 +125,8 @@ def test_every_backup_of_the_release_restores_after_the_upgrade(released: Instal
     targets = [released.back_up(10, "--full", point="first"), released.back_up(20)]
     deployment("delete", "pod/postgres-0")
     targets += [released.back_up(30), released.back_up(40, "--full")]
-    released.restore(targets[1])
+    # Releases up to 0.16.0 ask for the cluster's name.
+    released.restore(targets[1], "kube-flask")
     targets.append(released.back_up(50, point="second"))
 
     if commit != COMMIT:

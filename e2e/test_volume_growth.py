@@ -355,8 +355,8 @@ def test_restores_get_space_and_the_setting_can_be_lowered_and_removed(db: Growi
         assert backup.wait(DEADLINES.healthy) == 0, backup.communicate()
 
     # A restore in place keeps the old data, and both copies do not fit.
-    with db.start("postgres-0", "ha", "restore", "--at", "latest") as restore:
-        output, _ = restore.communicate("kube-flask\n", timeout=DEADLINES.healthy)
+    with db.start("postgres-0", "ha", "restore", "--at", "latest", "--yes") as restore:
+        output, _ = restore.communicate(timeout=DEADLINES.healthy)
     assert restore.returncode == 0, output
     assert re.search("The volumes first grow to 3Gi.*enlarging.*stopping", output, re.S), output
     await_rows()

@@ -71,6 +71,7 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
                 disconnect=args.disconnect,
                 without_copy=args.without_copy,
                 as_json=args.json,
+                yes=args.yes,
             )
         case "site":
             from ha.commands.site import site
@@ -95,11 +96,13 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
         case "backups":
             from ha.commands.backup import backups, forget
 
-            return forget(settings, args.forget) if args.forget else backups(settings)
+            return forget(settings, args.forget, yes=args.yes) if args.forget else backups(settings)
         case "restore":
             from ha.commands.restore import done, restore
 
-            return done(settings) if args.done else restore(settings, args.at, args.lineage)
+            if args.done:
+                return done(settings, yes=args.yes)
+            return restore(settings, args.at, args.lineage, yes=args.yes)
         case "prove":
             from ha.commands.restore_test import main as prove
 

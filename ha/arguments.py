@@ -40,6 +40,10 @@ def parser() -> argparse.ArgumentParser:
     return top
 
 
+def _add_yes(command: argparse.ArgumentParser) -> None:
+    command.add_argument("--yes", action="store_true", help="do not ask for the namespace as a confirmation")
+
+
 def _add_cluster_commands(commands: Subparsers) -> None:
     status = commands.add_parser("status", help="show the state of all instances and pooler pods")
     status.add_argument("--json", action="store_true", help="print JSON instead of a table")
@@ -69,7 +73,7 @@ def _add_cluster_commands(commands: Subparsers) -> None:
     unlock = commands.add_parser(
         "unlock", help="promote this instance without a quorum; can lose data, and asks for confirmation"
     )
-    unlock.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    _add_yes(unlock)
     unlock.add_argument(
         "--without",
         action="append",
@@ -84,7 +88,7 @@ def _add_upgrade_command(commands: Subparsers) -> None:
         "upgrade", help="upgrade the data to the major version of postgres.version; asks for confirmation"
     )
     upgrade.add_argument("--check", action="store_true", help="only check, and estimate the downtime")
-    upgrade.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    _add_yes(upgrade)
     upgrade.add_argument("--no-way-back", action="store_true", help="upgrade although there is no backup")
     upgrade.add_argument(
         "--trust-functions",
@@ -107,6 +111,7 @@ def _add_backup_commands(commands: Subparsers) -> None:
         metavar="LINEAGE",
         help="permanently delete the backups and WAL of a former lineage (a restore or `ha unlock` starts a new one)",
     )
+    _add_yes(backups)
     restore = commands.add_parser(
         "restore", help="point-in-time recovery of the whole cluster, in place; asks for confirmation"
     )
@@ -122,6 +127,7 @@ def _add_backup_commands(commands: Subparsers) -> None:
     restore.add_argument(
         "--lineage", default="", help="restore from this lineage instead of the current one; see `ha backups`"
     )
+    _add_yes(restore)
 
 
 def _add_move_command(commands: Subparsers) -> None:
@@ -137,6 +143,7 @@ def _add_move_command(commands: Subparsers) -> None:
     move.add_argument("--wait", action="store_true", help="show progress until the switch is possible")
     move.add_argument("--disconnect", action="store_true", help="go on although clients bypass the poolers")
     move.add_argument("--without-copy", action="store_true", help="reopen, but leave later writes here")
+    _add_yes(move)
     move.add_argument("--json", action="store_true", help="print JSON instead of text")
 
 

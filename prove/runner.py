@@ -55,7 +55,7 @@ class Runner:
             self._progress.step(f"recreating the cluster, because {note}")
             # Docker cannot remove a node whose disk is stalled.
             self._heal()
-            if self._python(["cluster", "down"], CLEAN_UP_S):
+            if self._python(["cluster", "down", "--yes"], CLEAN_UP_S):
                 raise SettingsError("The cluster cannot be deleted; fix the error above.")
             self._note.unlink()
             if not self._repair():

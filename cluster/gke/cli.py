@@ -63,7 +63,6 @@ def add_down_options(parser: argparse.ArgumentParser) -> None:
     """Add the GKE options of `down`."""
     group = _cluster_options(parser)
     _add_switch(group, "--dry-run", "print every command, change nothing")
-    _add_switch(group, "--yes", "do not ask for confirmation")
     _add_switch(group, "--delete-disks", "also delete the database disks and their data")
 
 

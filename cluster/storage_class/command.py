@@ -20,6 +20,7 @@ from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.grow_volumes import ceiling_advice
 from cluster.operations.installation import STATEFUL_SET, Installation, find
 from cluster.operations.stateful_sets import BACKUP, StatefulSet, allow_template, follows_data_volumes
+from cluster.prompt import confirm
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed, as_step_failure
 from cluster.signals import interrupted_by_signals, signals_deferred
@@ -55,6 +56,7 @@ def run(
     storage_class: str,
     size: str | None,
     *,
+    yes: bool = False,
     kubeconfig: Path | None = None,
     context: str | None = None,
     namespace: str | None = None,
@@ -91,6 +93,9 @@ def run(
     with interrupted_by_signals(), as_step_failure(installation.cluster):
         move.check()
         console.print(f"{installation}: moving to {storage_class}", markup=False, soft_wrap=True)
+        if not yes and (claims := move.old_claims()):
+            what = f"This deletes {', '.join(claims)} one by one, and clones each instance onto a new volume."
+            confirm(what, installation.namespace)
         if not run_steps(steps, logs, console):
             return 1
         console.print(move.follow_up(), markup=False, soft_wrap=True)
@@ -159,6 +164,12 @@ class Move:
         if why := refusal(now, self.storage_class, has_begun=has_begun):
             raise StepFailed(why)
         self._check_size(now, template.configured_size or template.size)
+
+    def old_claims(self) -> list[str]:
+        """Return the claims that the move deletes."""
+        return [
+            claim_name(one.name) for one in self._observe().instances if one.must_move(self.storage_class)
+        ]
 
     def _check_class_exists(self) -> None:
         """Leave the question to the trial if the user may not read these. Static volumes need no StorageClass."""

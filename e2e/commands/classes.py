@@ -23,7 +23,7 @@ ORDINARY = {
     "kubectl -n kube-flask exec postgres-0 -- ha reconnect shop": Expected("pooler pod"),
     "kubectl -n kube-flask exec postgres-0 -- ha switchover": Expected(changes=RESTART),
     "ha switchover postgres-0": Expected(changes=RESTART),
-    "kubectl -n kube-flask exec postgres-0 -- ha restore --done": Expected(changes=(FOLDERS,)),
+    "kubectl -n kube-flask exec postgres-0 -- ha restore --done --yes": Expected(changes=(FOLDERS,)),
     "kubectl annotate pod POD kube-flask/replace-last-": Expected(),
     "kubectl annotate pod POD kube-flask/away-": Expected(),
     "kubectl delete pod POD": Expected(changes=RESTART),

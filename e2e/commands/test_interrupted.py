@@ -36,7 +36,7 @@ def test_ha_restore_before_the_confirmation(user, step):
 @pytest.mark.parametrize("step", ["confirmed", "standbys stop", "primary stops", "archived", "set aside"])
 def test_ha_restore_after_the_confirmation(user, step):
     """The target is `latest`, so no acknowledged row may be lost, whether or not the restore goes on."""
-    user.run("kubectl exec postgres-0 -- ha restore --done", changes=EVERYTHING)
+    user.run("kubectl exec postgres-0 -- ha restore --done --yes", changes=EVERYTHING)
     lineage = user.installation.lineage()
     steps = {
         "confirmed": [],

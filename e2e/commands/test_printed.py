@@ -170,7 +170,7 @@ def test_a_restore_in_place_is_undone_with_every_acknowledged_write(user):
     ledger.expect_again(announced)
     ledger.give_up(restored, time.monotonic())
     user.judge(EVERYTHING)
-    user.type("kubectl -n kube-flask exec postgres-0 -- ha restore --done", changes=(FOLDERS,))
+    user.type("kubectl -n kube-flask exec postgres-0 -- ha restore --done --yes", changes=(FOLDERS,))
     user.type(
         "ha restore --at latest [--lineage ID]", {"ID": lineage}, declines=True, refusal="nothing was done"
     )

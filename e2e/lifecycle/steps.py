@@ -23,7 +23,7 @@ from e2e.lifecycle.world import OUTAGE_S, Database, NotYet, World, log
 BURST = 20
 """More WAL segments than the 16 that an instance keeps without a backlog."""
 PROMISE = re.compile(r"every commit up to (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)")
-CLUSTER = "kube-flask\n"
+CONFIRMATION = "kube-flask\n"
 """The answer to the confirmation prompts that ask for the cluster's name."""
 WITHOUT_COLUMN_VERSIONS = (
     "UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '{pg_attver=%'"
@@ -155,7 +155,7 @@ class Steps:
             # The operator gives up the rows that only this lineage may have.
             world.stranded.clear()
             forget = "backups", f"--forget={former[0]}"
-            world.insist("ha backups --forget", lambda: world.ha(*forget, typed=f"{former[0]}\n"))
+            world.insist("ha backups --forget", lambda: world.ha(*forget, typed=CONFIRMATION))
             return
         self.backup("full")
         expire = (
@@ -185,7 +185,7 @@ class Steps:
             target.append(f"--lineage={former[-1].lineage}")
         began = time.time()
         world.new_lineages += 1
-        world.insist("ha restore", lambda: world.ha("restore", *target, typed=CLUSTER))
+        world.insist("ha restore", lambda: world.ha("restore", *target, typed=CONFIRMATION))
         if former:
             self._expect(
                 [judge.restore(former[-1], to_end=True)], began, "after the restore of a former lineage"

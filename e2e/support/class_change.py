@@ -24,7 +24,7 @@ def running(
     which = f"--namespace={deployment.namespace}", f"--name={deployment.name}"
     print(f"$ kube-flask grow {' '.join(words)}")
     with subprocess.Popen(
-        [sys.executable, *program, "grow", *words, *where, *which],
+        [sys.executable, *program, "grow", "--yes", *words, *where, *which],
         cwd=settings.root,
         env=os.environ | {"PYTHONUNBUFFERED": "1"},
         stdout=subprocess.PIPE,

@@ -33,7 +33,7 @@ def as_documented(settings: Settings) -> Iterator[None]:
     yield
     for heading in DOWN:
         by_hand.run(commands[heading])
-    by_hand.run([settings.words("down")])
+    by_hand.run([f"{settings.words('down')} --yes"])
 
 
 def typist(settings: Settings, program: str, tags: dict[str, str]) -> CommandRunner:

@@ -124,10 +124,12 @@ class UpgradedDeployment:
 
     def restore(self, lineage: str) -> list[Any]:
         """Restore the latest state of a lineage in place, and return the statuses afterwards."""
-        done = self.ha("restore", "--at=latest", f"--lineage={lineage}", typed="kube-flask\n")
+        done = self.ha(
+            "restore", "--at=latest", f"--lineage={lineage}", typed=f"{self.deployment.namespace}\n"
+        )
         assert done.returncode == 0, done.stderr
         nodes = self.wait_healthy()
-        assert self.ha("restore", "--done").returncode == 0
+        assert self.ha("restore", "--done", "--yes").returncode == 0
         return nodes
 
     def return_to_old_version(self) -> None:

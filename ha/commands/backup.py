@@ -138,7 +138,7 @@ def _table(stanza: Stanza, spans: list[Span]) -> Table:
     return table
 
 
-def forget(settings: Settings, lineage: str, prompt: Callable[[str], str] = ask) -> int:
+def forget(settings: Settings, lineage: str, prompt: Callable[[str], str] = ask, *, yes: bool = False) -> int:
     """Delete the pgBackRest stanza of a former lineage after confirmation. Refuse to delete the current lineage."""
     settings.secrets.require("read_token")
     nodes = collect(settings).nodes
@@ -153,7 +153,7 @@ def forget(settings: Settings, lineage: str, prompt: Callable[[str], str] = ask)
         if refusal := why_not_deletable(nodes, stanza):
             return _refused("backups", f"{lineage} was not deleted: {refusal}")
         print(f"All backups and WAL of {lineage} will be deleted. It can then no longer be restored.")
-        if refusal := why_not_confirmed(lineage, prompt):
+        if refusal := why_not_confirmed(settings, prompt, yes=yes):
             return _refused("backups", refusal)
         tool.forget(lineage)
     except (CommandFailed, OSError, ValueError) as error:

@@ -6,6 +6,8 @@ import select
 import sys
 from collections.abc import Callable
 
+from ha.base.settings import Settings
+
 __all__ = ["ask", "why_not_confirmed"]
 
 POLL_S = 0.1
@@ -22,12 +24,17 @@ def ask(prompt: str) -> str:
     return input()
 
 
-def why_not_confirmed(name: str, prompt: Callable[[str], str], or_else: str = "") -> str | None:
-    """Prompt the operator to type `name`. Return None if they did, else an error message.
+def why_not_confirmed(settings: Settings, prompt: Callable[[str], str], *, yes: bool) -> str | None:
+    """Unless `yes`, prompt the operator to type the namespace. Return None if they did, else an error message.
 
-    or_else: appended to the message when there is no terminal; says how to run the command without a prompt.
+    An installation and its copy have the same names for everything else.
     """
+    if yes:
+        return None
     try:
-        return None if prompt(f"Type {name} to continue: ").strip() == name else "nothing was done"
+        typed = prompt(
+            f"This is the namespace {settings.namespace}. Type {settings.namespace} to continue: "
+        ).strip()
     except (EOFError, OSError):
-        return f"confirmation needs input; run this in a terminal (kubectl exec -it){or_else}"
+        return "nothing was done: confirmation needs input; run this in a terminal (kubectl exec -it), or with --yes"
+    return None if typed and typed == settings.namespace else "nothing was done"

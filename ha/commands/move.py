@@ -11,6 +11,7 @@ from typing import Any
 
 from ha.base.names import named
 from ha.base.settings import Settings
+from ha.commands.confirm import ask, why_not_confirmed
 from ha.commands.interrupts import INTERRUPTED, interruptible, say
 from ha.commands.status import collect, primary_among
 from ha.databases.declared import CONFIG_MAP, DeclaredSource
@@ -24,6 +25,9 @@ POLL_S, REPORT_EVERY_S = 1.0, 30.0
 BLOCKED_S = 90.0
 """Waiting ends when the move has been blocked for this long. A new Secret or a failover blocks it for less."""
 Status = Mapping[str, Any]
+DISCARDING = ("stop", "reopen", "start")
+"""These actions empty the databases here, except in the phases of KEEPING."""
+KEEPING = ("switched", "reopening", "reopened", "stopped")
 
 
 def move(
@@ -34,12 +38,20 @@ def move(
     disconnect: bool,
     as_json: bool,
     without_copy: bool = False,
+    yes: bool = False,
+    prompt: Callable[[str], str] = ask,
 ) -> int:
     """Run the command, and return its exit code. Raises SettingsError if a token is missing."""
     if settings.move is None:
         return _fail("this pod's settings have no `move`; see docs/how-to/move.md, or wait for the rollout")
     settings.secrets.require("read_token", *(["peer_token"] if action else []))
     with interruptible():
+        try:
+            if action in DISCARDING and not yes and (why := _why_not_discard(settings, prompt)):
+                return _fail(why)
+        except KeyboardInterrupt:
+            _fail("interrupted; nothing was done")
+            return INTERRUPTED
         try:
             options = {"disconnect": disconnect, "without_copy": without_copy}
             return _run(settings, action, options, wait=wait, as_json=as_json)
@@ -51,6 +63,16 @@ def move(
             )
             _fail(f"stopped waiting; {what}: see `ha move`")
             return INTERRUPTED
+
+
+def _why_not_discard(settings: Settings, prompt: Callable[[str], str]) -> str | None:
+    """Have the operator confirm that the copy is deleted, if there may be one. Return an error message or None."""
+    if isinstance(status := _status(settings), str):
+        return status
+    if status["phase"] in KEEPING:
+        return None
+    say(_printable(f"This empties {', '.join(status['databases'])} here. The source keeps its data."))
+    return why_not_confirmed(settings, prompt, yes=False)
 
 
 def _run(

@@ -46,7 +46,9 @@ class RestoreRefused(Exception):
     """The restore was refused before anything changed. The message says why."""
 
 
-def restore(settings: Settings, at: str, lineage: str, *, prompt: Callable[[str], str] = ask) -> int:
+def restore(
+    settings: Settings, at: str, lineage: str, *, yes: bool = False, prompt: Callable[[str], str] = ask
+) -> int:
     """Describe the restore, ask for confirmation and start it. Return 0 if all instances have started it.
 
     Raises SettingsError if a token or the repository's passphrase is missing.
@@ -54,7 +56,7 @@ def restore(settings: Settings, at: str, lineage: str, *, prompt: Callable[[str]
     settings.secrets.require("read_token", "peer_token")
     with interruptible():
         try:
-            target, undo = _confirm_target(settings, at, lineage, prompt)
+            target, undo = _confirm_target(settings, at, lineage, prompt, yes=yes)
         except KeyboardInterrupt:
             return refused("nothing was done")
         except (RestoreRefused, ValueError) as error:
@@ -65,7 +67,7 @@ def restore(settings: Settings, at: str, lineage: str, *, prompt: Callable[[str]
 
 
 def _confirm_target(
-    settings: Settings, at: str, lineage: str, prompt: Callable[[str], str]
+    settings: Settings, at: str, lineage: str, prompt: Callable[[str], str], *, yes: bool
 ) -> tuple[dict[str, str], Undo | None]:
     """Validate the recovery target, and have the operator confirm it. Return it, and how the restore is undone.
 
@@ -96,7 +98,7 @@ def _confirm_target(
         say(f"The volumes first grow to {quantity(size)} for both copies, and cannot shrink again.")
     if undo:
         say(_undo_outlook(settings, nodes, undo))
-    if why := why_not_confirmed(settings.cluster, prompt):
+    if why := why_not_confirmed(settings, prompt, yes=yes):
         raise RestoreRefused(why)
     # Without a terminal, the typed answer leaves no line break.
     say("")

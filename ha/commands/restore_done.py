@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -24,15 +23,12 @@ Listing = Mapping[str, list[dict[str, Any]] | None]
 AGAIN = "run this again when `ha status` is healthy"
 
 
-def done(settings: Settings, prompt: Callable[[str], str] = ask) -> int:
-    """Delete the set-aside data if the cluster works without it. Return 0 when none is left.
-
-    It asks for confirmation only on a terminal, so that scripts need no input.
-    """
+def done(settings: Settings, prompt: Callable[[str], str] = ask, *, yes: bool = False) -> int:
+    """After confirmation, delete the set-aside data if the cluster works without it. Return 0 when none is left."""
     settings.secrets.require("peer_token")
     with interruptible():
         try:
-            return _done(settings, prompt)
+            return _done(settings, lambda: why_not_confirmed(settings, prompt, yes=yes))
         except KeyboardInterrupt:
             refused("interrupted; nothing was deleted")
             return INTERRUPTED
@@ -40,7 +36,7 @@ def done(settings: Settings, prompt: Callable[[str], str] = ask) -> int:
             return refused(f"{error}, so nothing was deleted: {AGAIN}")
 
 
-def _done(settings: Settings, prompt: Callable[[str], str]) -> int:
+def _done(settings: Settings, confirm: Callable[[], str | None]) -> int:
     nodes = affected_instances(settings)
     if why := _why_unfinished(nodes):
         # No standby can stream while set-aside data takes the space for its clone, or for a standby site's copy.
@@ -52,7 +48,7 @@ def _done(settings: Settings, prompt: Callable[[str], str]) -> int:
     absent = [f"{node['name']} cannot be reached" for node in nodes if "error" in node]
     found = {node["name"]: set_aside_on(settings, node["name"]) for node in nodes if "error" not in node}
     listing = {name: directories for name, directories in found.items() if directories != []}
-    if listing and (code := _delete(settings, listing, prompt)):
+    if listing and (code := _delete(settings, listing, confirm)):
         return code
     if left := why or ", ".join(absent):
         return refused(f"{left}, so set-aside data may be left on the instances that are not listed: {AGAIN}")
@@ -61,7 +57,7 @@ def _done(settings: Settings, prompt: Callable[[str], str]) -> int:
     return 0
 
 
-def _delete(settings: Settings, listing: Listing, prompt: Callable[[str], str]) -> int:
+def _delete(settings: Settings, listing: Listing, confirm: Callable[[], str | None]) -> int:
     """List the directories, and delete exactly those."""
     if servers := list(_running_servers(listing)):
         return refused(f"nothing was deleted, because {'; '.join(servers)}")
@@ -70,7 +66,7 @@ def _delete(settings: Settings, listing: Listing, prompt: Callable[[str], str]) 
             ["This data will be deleted. It may have writes that the database lacks:", *_lines(listing)]
         )
     )
-    if sys.stdin and sys.stdin.isatty() and (why := why_not_confirmed(settings.cluster, prompt)):
+    if why := confirm():
         return refused(why)
 
     def send(name: str) -> list[str]:

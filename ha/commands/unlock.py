@@ -92,7 +92,7 @@ def _confirm(
     print("\n".join(risk_warnings(settings.resized(decided.members or len(settings.members)), decided)))
     if settings.backup.on:
         print(compare_with_archive(settings, statuses))
-    if not yes and (why := why_not_confirmed(settings.me, prompt, ", or with --yes")):
+    if why := why_not_confirmed(settings, prompt, yes=yes):
         return why
     return decided
 

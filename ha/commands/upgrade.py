@@ -51,7 +51,7 @@ def upgrade(
                 )
                 say(f"The check has passed. Next: ha upgrade{options}")
                 return 0
-            if not yes and (why := why_not_confirmed(settings.cluster, prompt, ", or add --yes")):
+            if why := why_not_confirmed(settings, prompt, yes=yes):
                 return _failed(why)
             # Without a terminal, the typed answer leaves no line break.
             say("")

@@ -73,4 +73,5 @@ def _exec_options(args: Namespace) -> list[str]:
     if args.command == "secrets":
         return ["-i"] if args.action == "recover" else []
     may_ask = args.command in ("unlock", "upgrade", "restore") or getattr(args, "forget", None)
+    may_ask = may_ask or (args.command == "move" and args.action in ("stop", "reopen", "start"))
     return ["-it"] if may_ask else []

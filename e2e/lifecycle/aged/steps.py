@@ -18,7 +18,7 @@ from e2e.lifecycle.clock import DAY_S, HOUR_S
 from e2e.lifecycle.installation import BACKUP, Pod
 from e2e.lifecycle.ledger import BACKUPS, ELECTION, PROGRESS, Violation
 from e2e.lifecycle.sequences import Step
-from e2e.lifecycle.steps import BURST, CLUSTER, Steps
+from e2e.lifecycle.steps import BURST, CONFIRMATION, Steps
 from e2e.lifecycle.world import NotYet, World
 
 FILES = "(?:bundle|pg_data)/"
@@ -247,7 +247,7 @@ class AgedSteps(Steps):
         allowed = [state.rows for state in self._ledger.states if state.since <= at <= state.until]
         world.new_lineages += 1
         target = f"--at={datetime.fromtimestamp(at, UTC).isoformat()}"
-        world.insist("ha restore", lambda: world.ha("restore", target, typed=CLUSTER))
+        world.insist("ha restore", lambda: world.ha("restore", target, typed=CONFIRMATION))
         self._expect(allowed, began, f"after `ha restore {target}`")
 
     def measure(self, variant: str) -> None:

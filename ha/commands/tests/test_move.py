@@ -80,3 +80,27 @@ def test_a_difference_or_an_outdated_target_fails_the_command(run, status):
 def test_without_the_setting_the_command_names_the_manual(settings, capsys):
     assert command.move(settings, "switch", wait=False, disconnect=False, as_json=False) == 1
     assert "docs/how-to/move.md" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("action", ["stop", "reopen", "start"])
+@pytest.mark.parametrize(
+    ("phase", "yes", "typed", "is_sent"),
+    [
+        ("following", False, "", False),
+        ("following", False, "kube-flask", True),
+        ("following", True, "", True),
+        ("switched", False, "", True),
+        ("stopped", False, "", True),
+    ],
+)
+def test_the_copy_is_emptied_only_after_a_confirmation(
+    settings, monkeypatch, action, phase, yes, typed, is_sent
+):
+    moving, sent = (
+        replace(settings, move={"databases": {}}, secrets=Secrets(read_token="r", peer_token="p")),
+        [],
+    )
+    monkeypatch.setattr(command, "_status", lambda _: {"phase": phase, "databases": {"shop": "old"}})
+    monkeypatch.setattr(command, "_request", lambda *request: sent.append(request) or "no primary")
+    command.move(moving, action, wait=False, disconnect=False, as_json=False, yes=yes, prompt=lambda _: typed)
+    assert bool(sent) is is_sent

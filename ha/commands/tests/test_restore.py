@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import signal
 import sys
@@ -301,7 +302,7 @@ def test_the_old_data_is_kept_until_a_primary_and_a_standby_have_the_restored_da
     says: str,
 ) -> None:
     agents.nodes = [node | state for node, state in zip(agents.nodes, states, strict=True)]
-    assert done(cluster) == 1
+    assert done(cluster, yes=True) == 1
     assert agents.requests_sent == []
     [message] = capsys.readouterr().err.splitlines()
     assert says in message
@@ -313,7 +314,7 @@ def test_the_old_data_is_deleted_on_every_instance_once_the_restore_succeeded(
     agents: Agents, cluster: Settings, third: dict[str, Any]
 ) -> None:
     agents.nodes = [n | state for n, state in zip(agents.nodes, (PRIMARY, STANDBY, third), strict=True)]
-    assert done(cluster) == 0
+    assert done(cluster, yes=True) == 0
     assert sorted(agents.requests_sent) == [("done", f"postgres-{i}") for i in range(3)]
 
 
@@ -371,9 +372,9 @@ def test_a_step_for_the_other_instances_of_a_single_one_succeeds(settings: Setti
 
 def test_set_aside_data_that_blocks_the_only_clone_can_be_deleted(agents: Agents, cluster: Settings) -> None:
     agents.nodes[2] |= {"awaits_deletion": True}
-    assert (done(cluster), agents.requests_sent) == (1, []), "there is no primary"
+    assert (done(cluster, yes=True), agents.requests_sent) == (1, []), "there is no primary"
     agents.lead()
-    assert (done(cluster), agents.requests_sent) == (1, [("done", "postgres-2")])
+    assert (done(cluster, yes=True), agents.requests_sent) == (1, [("done", "postgres-2")])
 
 
 def confirmed(cluster: Settings, at: str = EARLIER) -> int:
@@ -499,13 +500,24 @@ def test_done_lists_the_directories_first_and_deletes_only_those(restored, clust
     restored.set_aside = {"postgres-1": [BEFORE]}
     said = []
     restored.during = lambda *_: said.append(capsys.readouterr().out)
-    assert done(cluster, prompt=pytest.fail) == 0
+    assert done(cluster, prompt=pytest.fail, yes=True) == 0
     assert "postgres-1  pgdata.before  1,234 MB  set aside 3 d ago" in said[0]
     assert restored.orders == [{"step": "done", "names": ["pgdata.before"]}]
 
 
-def test_done_asks_on_a_terminal(restored, cluster, monkeypatch):
-    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+@pytest.mark.parametrize("given", ["", "\n", "yes\n"])
+def test_done_deletes_nothing_without_a_terminal(restored, cluster, monkeypatch, given):
+    monkeypatch.setattr(sys, "stdin", io.StringIO(given))
+    assert (done(cluster), restored.steps) == (1, [])
+
+
+def test_a_copy_does_not_accept_the_answer_for_production(restored, cluster):
+    copy = replace(cluster, pools="pgpool.rehearsal.svc.cluster.local")
+    assert (done(copy, prompt=lambda _: "kube-flask"), restored.steps) == (1, [])
+    assert done(copy, prompt=lambda _: "rehearsal") == 0
+
+
+def test_done_asks_for_the_namespace(restored, cluster):
     assert done(cluster, prompt=lambda _: "no") == 1
     assert done(cluster, prompt=lambda _: signal.raise_signal(signal.SIGTERM)) == 130
     assert restored.steps == []
@@ -515,19 +527,19 @@ def test_done_asks_on_a_terminal(restored, cluster, monkeypatch):
 @pytest.mark.parametrize(("found", "steps"), [([], []), (None, ["done"])], ids=["new agent", "older agent"])
 def test_done_reports_no_deletion_that_it_does_not_know_of(restored, cluster, capsys, found, steps):
     restored.set_aside = {"postgres-1": found}
-    assert (done(cluster), restored.steps) == (0, steps)
+    assert (done(cluster, yes=True), restored.steps) == (0, steps)
     assert "was deleted" not in capsys.readouterr().out
 
 
 def test_done_deletes_nothing_while_a_server_runs_in_set_aside_data(restored, cluster, capsys):
     restored.set_aside["postgres-2"] = [BEFORE | {"pid": 77}]
-    assert (done(cluster), restored.steps) == (1, [])
+    assert (done(cluster, yes=True), restored.steps) == (1, [])
     assert "(pid 77) runs in pgdata.before on postgres-2" in capsys.readouterr().err
 
 
 def test_done_fails_while_an_unreachable_instance_may_keep_its_data(restored, cluster, capsys):
     restored.nodes[2] = {"name": "postgres-2", **SILENT}
-    assert (done(cluster), restored.steps) == (1, ["done"] * 2)
+    assert (done(cluster, yes=True), restored.steps) == (1, ["done"] * 2)
     assert "postgres-2 cannot be reached" in capsys.readouterr().err
 
 

@@ -67,10 +67,10 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> Iterator[Agent]:
         yield fake
 
 
-def test_unlock_warns_of_data_loss_and_does_nothing_unless_the_name_is_typed(
+def test_unlock_warns_of_data_loss_and_does_nothing_unless_the_namespace_is_typed(
     agent: Agent, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert [agent.run(typed=typed) for typed in ("yes", "", None)] == [1, 1, 1]
+    assert [agent.run(typed=typed) for typed in ("postgres-0", "", None)] == [1, 1, 1]
     out, err = capsys.readouterr()
     assert "Acknowledged writes that exist only on postgres-1 and postgres-2 will be LOST" in out
     assert "nothing was done" in err
@@ -78,7 +78,7 @@ def test_unlock_warns_of_data_loss_and_does_nothing_unless_the_name_is_typed(
     assert not agent.received
 
 
-@pytest.mark.parametrize("how", [{"typed": "postgres-0"}, {"yes": True}])
+@pytest.mark.parametrize("how", [{"typed": "kube-flask"}, {"yes": True}])
 def test_a_confirmed_unlock_promotes_the_instance(
     agent: Agent, how: dict[str, Any], capsys: pytest.CaptureFixture[str]
 ) -> None:
