@@ -48,6 +48,8 @@ READ_EVERY_S = 3600.0
 SPACE_EVERY_S = 60.0
 NEW_LINEAGE_S = 7 * 86400
 """For how long a new lineage reports the ones that it has left behind. That may well have been deliberate."""
+MAX_FAILED_INCREMENTS = 2
+"""After this many in a row, the next backup is full. pgBackRest 2.55.1 can write one that breaks all later ones."""
 MAX_NAMED = 5
 """The status names only the newest of the damaged backups and of the lineages left behind, so that it stays small."""
 NO_SPACE = "the last backup is unusable, because the volume had no free space for the WAL written during it"
@@ -85,6 +87,7 @@ class Backups:
         self._space_at = 0.0
         self._unfinished = ""
         """The type of the last backup, unless it has succeeded."""
+        self._failed_increments = 0
         self._proven: int | None = None
         self._left_behind: list[str] = []
         self._not_continued: dict[str, str] | None = None
@@ -197,7 +200,7 @@ class Backups:
             # The next lineage has no backup at all, and must not wait out the failures of this one.
             self._failures, self._not_before, self._error = 0, 0.0, ""
             self._index, self._expiry, self._unfinished = None, Expiry(), ""
-            self._space, self._space_at = None, 0.0
+            self._space, self._space_at, self._failed_increments = None, 0.0, 0
             return
         self._check_space()
         if time.monotonic() < self._not_before and not self._hurries:
@@ -228,7 +231,8 @@ class Backups:
             self._asked = ""
         # A due full backup outranks a request, because an incremental backup needs a full one as its base.
         kind = self._asked if self._asked and kind != "full" else kind
-        return "full" if kind and not listing.has_base else kind
+        needs_base = not listing.has_base or self._failed_increments >= MAX_FAILED_INCREMENTS
+        return "full" if kind and needs_base else kind
 
     def _run_while_primary(self, term: ArchiveTerm, command: list[str]) -> None:
         """Run pgBackRest for as long as it makes progress. Raises CommandFailed and Abandoned."""
@@ -315,8 +319,11 @@ class Backups:
         earlier, owner = self._listing.stored if self._listing else (), self._installation.now
         command = archiving.tool.backup(archiving.lineage, kind, owner=owner, continues=archiving.continues)
         self._unfinished = kind
+        # A full backup that fails, as for lack of space, gives the incremental ones their next attempts.
+        self._failed_increments = self._failed_increments + 1 if kind == "incr" else 0
         try:
             self._run_while_primary(term, command)
+            self._failed_increments = 0
             listing = self._read(term)
         except Abandoned as why:
             log.info("gave up the backup: %s", why)

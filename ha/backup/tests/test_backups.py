@@ -526,3 +526,27 @@ def test_a_backup_ahead_of_the_archive_shortens_the_window_only_after_lost_wal(p
     primary.backups.tick()
     status = primary.backups.status
     assert (status["running"], status["broken"], status["window"]["short"]) == ("incr", False, is_lost)
+
+
+@pytest.mark.parametrize(
+    ("failing", "kinds"),
+    [
+        ({0, 1}, "incr incr full incr"),
+        ({0, 1, 2}, "incr incr full incr"),
+        ({0, 2}, "incr incr incr incr"),
+    ],
+)
+def test_two_failed_incremental_backups_in_a_row_are_followed_by_a_full_one(primary, failing, kinds):
+    primary.backups.run_once()
+    tried = []
+
+    def ends(_):
+        tried.append(primary.backups.status["running"])
+        if len(tried) - 1 in failing:
+            raise CommandFailed(["pgbackrest"], 42, "ERROR: [042]: unexpected eof")
+
+    primary.ends = ends
+    for _ in range(4):
+        primary.backups.request("incr")
+        primary.backups.tick()
+    assert " ".join(tried) == kinds
