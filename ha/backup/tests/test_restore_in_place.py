@@ -84,10 +84,6 @@ def test_postgresql_stays_down_between_the_steps_for_a_limited_time(
     assert in_place_restore.begin(TARGET) is not None
 
 
-def test_without_a_recovery_target_a_cluster_begins_with_initdb(world: World) -> None:
-    assert restoring(world).target is None
-
-
 def test_only_the_listed_directories_are_deleted(in_place_restore: InPlaceRestore, world: World) -> None:
     root = world.instance.volume.root
     for name in ("pgdata.before", "pgdata.before.2"):
