@@ -1,12 +1,17 @@
-"""The claim templates with which a move ends."""
+"""The confirmation with which a move begins, and the claim templates with which it ends."""
 
+import io
+import sys
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
+from rich.console import Console
 
 from cluster.operations.installation import Installation
 from cluster.operations.stateful_sets import StatefulSet
-from cluster.shell import Shell
+from cluster.shell import Shell, StepFailed
+from cluster.storage_class import command
 from cluster.storage_class.command import Move
 from cluster.volumes import Template
 from synth.settings.backup import SIZE_FOLLOWS
@@ -34,3 +39,26 @@ def test_the_other_volumes_follow_the_size_that_an_interrupted_run_gave_the_voti
         StatefulSet(installation, kubectl, component), stateful_set("10Gi", annotations)
     )
     assert final == Template(size, "fast")
+
+
+@pytest.mark.usefixtures("default_signals")
+@pytest.mark.parametrize(
+    ("claims", "typed", "yes", "moves"),
+    [
+        (["data-postgres-0"], "", False, False),
+        (["data-postgres-0"], "kube-flask\n", False, False),
+        (["data-postgres-0"], "db\n", False, True),
+        (["data-postgres-0"], "", True, True),
+        ([], "", False, True),
+    ],
+)
+def test_volumes_are_deleted_only_after_a_confirmation(tmp_path, monkeypatch, claims, typed, yes, moves):
+    runs = []
+    monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
+    monkeypatch.setattr(command, "find", lambda *_: Installation((), "db", "shop"))
+    monkeypatch.setattr(command, "run_steps", lambda *given: runs.append(given))
+    monkeypatch.setattr(Move, "check", lambda _: None)
+    monkeypatch.setattr(Move, "old_claims", lambda _: claims)
+    with nullcontext() if moves else pytest.raises(StepFailed, match="nothing was deleted"):
+        command.run(SimpleNamespace(logs=tmp_path), Console(), "fast", None, yes=yes)
+    assert bool(runs) is moves
