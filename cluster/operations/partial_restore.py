@@ -177,7 +177,8 @@ class PartialRestore:
         with self._step(f"4/4 load the copy into {self._request['new_name']}"):
             primary = self._primary()
             result = self._load(primary, manifest, export)
-        return next_steps(self._request, result, self._exec(primary))
+        notes = [f"Note: {line}" for line in export.fallbacks]
+        return [*notes, *next_steps(self._request, result, self._exec(primary))]
 
     def _exec(self, pod: str) -> list[str]:
         return self._installation.kubectl(self._shell, log_output=False).command("exec", "-it", pod, "--")

@@ -11,6 +11,8 @@ from cluster.shell import Shell, StepFailed
 
 __all__ = ["PodProgram"]
 
+FALLBACK = "falling back to the backup "
+
 
 class PodProgram:
     """A running command, which is killed after `timeout_s`. The last line on its stderr is its error message."""
@@ -26,6 +28,8 @@ class PodProgram:
         assert self._child.stdout
         self.stdin, self.stdout = self._child.stdin, self._child.stdout
         self.last_line = ""
+        self.fallbacks: list[str] = []
+        """The lines in which a restore says that it takes an earlier backup."""
         self._shell, self._timed_out = shell, ""
         self._reader = threading.Thread(target=self._read_progress, daemon=True)
         self._reader.start()
@@ -65,4 +69,6 @@ class PodProgram:
                 line = raw.decode(errors="replace").strip()
                 if line and not line.startswith(EXEC_EXIT_NOTICE):
                     self.last_line = line
+                    if line.startswith(FALLBACK):
+                        self.fallbacks.append(line)
                     self._shell.note(line)

@@ -231,17 +231,24 @@ class Span:
 
     `wal` lists its segments, and `ends` is the time of the last commit in them, or None if there is none.
     Unless `is_listed`, some of its old folders were not listed, and may have gaps.
+    `is_cut_at_target`: the recovery target is its `last_time`, and the WAL after that is missing or damaged.
     """
 
     backups: tuple[Backup, ...]
     wal: Sequence[Segment]
     ends: datetime | None = None
     is_listed: bool = True
+    is_cut_at_target: bool = False
 
     @property
     def begins(self) -> datetime:
         """The earliest time to which this span can be restored."""
         return datetime.fromtimestamp(self.backups[0].ended, UTC)
+
+    @property
+    def last_time(self) -> datetime:
+        """The time of the last commit, or the end of the last backup if that is later."""
+        return max(filter(None, (self.ends, datetime.fromtimestamp(self.backups[-1].ended, UTC))))
 
     @property
     def has_moments(self) -> bool:
@@ -387,6 +394,6 @@ def choose(stanza: Stanza, wanted: RecoveryPoint, of: Sequence[Span]) -> list[Ba
         return [backup for span in reversed(of) for backup in reversed(span.backups)]
     for span in of:
         # PostgreSQL stops at the first commit after the target, and fails if there is none.
-        if span.ends and span.begins <= wanted.at < span.ends:
+        if span.is_cut_at_target or (span.ends and span.begins <= wanted.at < span.ends):
             return [backup for backup in reversed(span.backups) if backup.ended <= wanted.at.timestamp()]
     return f"{wanted.spoken} is not in {stanza.lineage}; you can restore: {reachable(of)}"

@@ -30,7 +30,7 @@ from ha.commands.status import WIDTH, collect, primary_among
 from ha.net.http import RequestError, call
 from ha.site.report import phase
 
-__all__ = ["backup", "backups", "forget", "reader"]
+__all__ = ["backup", "backups", "forget", "reader", "request_backup"]
 
 LIMIT_S = 5.0
 STALLED_S = 5.0
@@ -49,7 +49,7 @@ def backup(settings: Settings, *, full: bool, wait: bool = False) -> int:
         with interruptible():
             try:
                 return wait_for_backup(
-                    lambda: _primary(settings), lambda name: _request(settings, name, full=full)
+                    lambda: _primary(settings), lambda name: request_backup(settings, name, full=full)
                 )
             except KeyboardInterrupt:
                 goes_on = "a backup that was requested goes on, and `ha backups` lists it when it is complete"
@@ -57,7 +57,7 @@ def backup(settings: Settings, *, full: bool, wait: bool = False) -> int:
                 return INTERRUPTED
     if (primary := _primary(settings)) is None:
         return _refused("backup", "no instance is primary; see `ha status`")
-    if why := _request(settings, primary["name"], full=full):
+    if why := request_backup(settings, primary["name"], full=full):
         return _refused("backup", why)
     print(
         f"ha backup: {primary['name']} is taking a backup, which does not exist yet; "
@@ -72,7 +72,7 @@ def _primary(settings: Settings) -> dict[str, Any] | None:
     return next((node for node in nodes if node["name"] == name), None)
 
 
-def _request(settings: Settings, primary: str, *, full: bool) -> str:
+def request_backup(settings: Settings, primary: str, *, full: bool) -> str:
     """Request a backup, and return why the primary has not accepted, or ""."""
     order = {"type": "full" if full else "incr"}
     try:

@@ -18,6 +18,7 @@ from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import EXAMPLE, RecoveryPoint, parse_point, shown
 from ha.backup.report import backup_status
 from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.restore.wal_gaps import Gap, WalGaps
 from ha.backup.succession import CURRENT, current, installation_of, newer_data_warning
 from ha.backup.wal_archiving.catch_up import catch_up
 from ha.base.process import CommandFailed
@@ -191,7 +192,19 @@ def find_backups(
         has_others = any(stanza.backups and stanza.lineage != lineage for stanza in tool.stanzas())
         others = "; `ha backups` lists other lineages to try with --lineage" if has_others else ""
         raise RestoreRefused(f"{chosen}{late}{others}")
+    if str(wanted) == "latest" and (gap := _listed_gap(tool, lineage)):
+        # Parallel uploads leave gaps for a moment, so only one that outlasts them counts.
+        archive_all()
+        if (again := _listed_gap(tool, lineage)) and again.segment == gap.segment:
+            raise RestoreRefused(str(again))
     return chosen
+
+
+def _listed_gap(tool: ArchiveReader, lineage: str) -> Gap | None:
+    """Return the first segment that is missing between the newest backup and the end of the archive."""
+    stanza = tool.stanza(lineage)
+    spans = tool.spans(stanza, RecoveryPoint())
+    return WalGaps(tool, stanza).after(spans[-1]) if spans else None
 
 
 def _choose_backups(

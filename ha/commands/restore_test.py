@@ -23,6 +23,7 @@ from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unr
 from ha.backup.restore.scratch_copy import unblock
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
+from ha.commands.backup import request_backup
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
 from ha.postgres.cloning.clone import run_copy
@@ -107,13 +108,21 @@ def main(settings: Settings) -> int:
     # Act as the first instance, because rendering the configuration needs an instance name.
     here = replace(settings, me=settings.members[0].name)
     proof = RestoreTest(here)
+    restoring = Restoring(here, Volume(here.volume), lambda: None, lambda: None, proof.check)
     try:
-        Restoring(here, Volume(here.volume), lambda: None, lambda: None, proof.check).run(
-            RecoveryTarget(lineage, "latest")
-        )
+        restoring.run(RecoveryTarget(lineage, "latest"))
     except (Unreachable, CommandFailed, psycopg2.Error, OSError) as error:
         return _failed(failed(error))
-    log.info("restore test of %s passed; its newest data was %d s old", lineage, proof.behind_s)
+    passed = f"restore test of {lineage} passed; its newest data was {proof.behind_s} s old"
+    if restoring.fallbacks:
+        # Later incremental backups would need the same files, and the intact backup is the first to expire.
+        why = request_backup(settings, primary, full=True)
+        remedy = f"run `ha backup --full` ({why})" if why else "a full backup has been requested"
+        log.warning(
+            "%s. It fell back to an earlier backup, because %s; %s", passed, restoring.fallbacks[0], remedy
+        )
+    else:
+        log.info("%s", passed)
     order = {"lineage": lineage, "behind_s": proof.behind_s, "took_s": proof.took_s}
     deadline = time.monotonic() + REPORT_S
     while (why := _report(settings, order)) and time.monotonic() < deadline:

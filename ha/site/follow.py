@@ -7,7 +7,7 @@ import secrets
 import time
 from dataclasses import dataclass, field
 
-from ha.backup.catalog import Span, Stanza
+from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import parse_point
 from ha.backup.restore.clone_from_backup import copy_backup, newest_intact
@@ -347,7 +347,19 @@ class Follower:
         log.warning("decision site: restore a copy of %s: %s", lineage, cause or "there is none yet")
         self._stop_replay()
         self._say(f"restoring {backup.label} of {lineage}")
-        copy_backup(self._repository, volume, lineage, self._beat, self._why_stop)
+        # A copy that may be promoted gives way only to a backup from after the WAL at which it is stuck.
+        is_kept = has_old and keeps_old
+        is_usable = is_kept and self._site.record.copy == lineage and self._exits < MAX_EXITS
+        stuck_at = self._last_segment() + 1 if is_usable else -1
+
+        def may_fall_back(older: Backup) -> bool:
+            if older.first <= stuck_at or (is_kept and older not in spans[-1].backups):
+                return False
+            if is_kept:
+                self._repository.read_wal_of(self._stanza, spans[-1], older)
+            return True
+
+        copy_backup(self._repository, volume, lineage, self._beat, self._why_stop, may_fall_back)
         self._discard_copy()
         move_data(volume.incoming, self._copy)
         self._add_first_history()

@@ -28,7 +28,7 @@ case "$*" in
 *"_restore discard "*) none='{"exists": false}'; echo "${DISCARDED-$none}";;
 *"_restore primary "*) echo a-postgres-1;;
 *"_restore plan "*) for last; do :; done; echo "{\"request\": $last, \"target\": \"noon\"}";;
-*"_restore export "*) echo manifest; head -c 300000 /dev/zero;;
+*"_restore export "*) echo "falling back to the backup F, because of I" >&2; echo manifest; head -c 300000 /dev/zero;;
 *"_restore load "*) wc -c > loaded
   echo '{"owner": "shop", "tables": ["b.orders"], "origin": "public", "left_out": []}';;
 esac
@@ -70,6 +70,7 @@ def test_the_dump_reaches_the_primary_and_the_job_is_deleted(restore, tmp_path):
     assert int((tmp_path / "loaded").read_text()) == 300009
     assert "--namespace=shops delete job a-restore-" in (tmp_path / "calls").read_text().splitlines()[-1]
     assert "ALTER TABLE b.orders SET SCHEMA public;" in restore._console.file.getvalue()
+    assert "Note: falling back to the backup F, because of I" in restore._console.file.getvalue()
 
 
 @pytest.mark.parametrize(

@@ -5,12 +5,14 @@ A span is a stretch of archived WAL without a gap, together with the backups tha
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shlex
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import islice
@@ -37,8 +39,9 @@ from ha.backup.catalog import (
 from ha.backup.pgbackrest import READERS, SECONDS, PgBackRest, wal_name
 from ha.backup.recovery_target import RecoveryPoint, shown
 from ha.backup.restore.archive_folders import ArchiveFolders
+from ha.backup.restore.damage import may_be_damage
 from ha.backup.wal_runs import Stretch, runs
-from ha.base.process import run
+from ha.base.process import CommandFailed, run
 from ha.postgres.version import program
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, SEGMENTS_PER_LOG, Segment, parse_lsn
 
@@ -77,7 +80,20 @@ class ArchiveReader(PgBackRest):
             return []
         return self._spans(ArchiveFolders(self, stanza), stanza, wanted)
 
-    def _spans(self, folders: ArchiveFolders, stanza: Stanza, wanted: RecoveryPoint | None) -> list[Span]:
+    def older_spans(self, stanza: Stanza, wanted: RecoveryPoint) -> list[Span]:
+        """Return the spans back to the oldest backup, for when none of `spans` can serve; [] if those had them all."""
+        if wanted.name or first_needed(stanza, wanted) <= oldest_start(stanza):
+            return []
+        return self._spans(ArchiveFolders(self, stanza), stanza, wanted, from_oldest=True)
+
+    def _spans(
+        self,
+        folders: ArchiveFolders,
+        stanza: Stanza,
+        wanted: RecoveryPoint | None,
+        *,
+        from_oldest: bool = False,
+    ) -> list[Span]:
         usable = sound(stanza, folders.before, folders.timeline) if folders.timeline else stanza
 
         def spans_in(listed: Sequence[Stretch], assumed: Sequence[Stretch] = ()) -> list[Span]:
@@ -85,16 +101,49 @@ class ArchiveReader(PgBackRest):
             if wanted and wanted.at is None:
                 return found
             at = wanted.at if wanted else None
-            return [replace(span, ends=self._some_commit(folders, span, at)) for span in found]
+            found = [replace(span, ends=self._some_commit(folders, span, at)) for span in found]
+            return [
+                replace(span, is_cut_at_target=at == span.last_time and self._is_cut(folders, stanza, span))
+                for span in found
+            ]
 
         if wanted and not wanted.name:
-            near = spans_in(folders.between(first_needed(usable, wanted), last_needed(usable, wanted)))
+            first = oldest_start(usable) if from_oldest else first_needed(usable, wanted)
+            near = spans_in(folders.between(first, last_needed(usable, wanted)))
             if not isinstance(choose(stanza, wanted, near), str):
                 return near
             if wanted.at is None:
                 # A replay to `latest` would end silently at a gap, so nothing may be assumed.
                 return spans_in(folders.between(oldest_start(usable)))
         return spans_in(*folders.overview())
+
+    def _is_cut(self, folders: ArchiveFolders, stanza: Stanza, span: Span) -> bool:
+        """Return whether the archive goes on after the span, or the span ends with damaged segments."""
+        if stanza.last and span.wal[-1].number < stanza.last.number:
+            return True
+        return not all(self.is_intact(file.path) for one in span.wal[-NEXT:] if (file := folders.file(one)))
+
+    def end_of(self, folders: ArchiveFolders, span: Span) -> datetime | None:
+        """Return the time of the span's last commit that can be found."""
+        return self._some_commit(folders, span, None)
+
+    def is_damage(self, error: CommandFailed, lineage: str) -> bool:
+        """Return whether a stored file is to blame for a failed read, and neither the repository nor this pod."""
+        if not may_be_damage(error):
+            return False
+        try:
+            stanza = self.stanza(lineage)
+        except (CommandFailed, OSError, ValueError):
+            return False
+        return bool(stanza.backups) and not stanza.why
+
+    def is_intact(self, path: str) -> bool:
+        """Return whether an archived segment has the SHA-1 in its name. pgBackRest does not check that for a replay."""
+        with self._segment(path) as file:
+            return (
+                file is not None
+                and hashlib.sha1(file.read_bytes(), usedforsecurity=False).hexdigest() in path
+            )
 
     def last_commit(self, stanza: Stanza) -> Commit | None:
         """Return the last transaction that a restore of `latest` replays, or None if there is none or no backup."""
@@ -171,14 +220,29 @@ class ArchiveReader(PgBackRest):
         return ((one, self._dump(file.path, "Transaction")) for one in of if (file := folders.file(one)))
 
     def _dump(self, path: str, kind: str) -> str:
-        """Return pg_waldump's output for the records of one kind in a segment."""
+        """Return pg_waldump's output for the records of one kind in a segment; "" if that is too damaged."""
+        with self._segment(path) as file:
+            if file is None:
+                return ""
+            # pg_waldump always exits with an error at the end of the WAL.
+            waldump = program("pg_waldump", archive_major(path.split("/")[2]))
+            dump = f"{waldump} --rmgr={kind} {shlex.quote(str(file))} || true"
+            return run(["sh", "-c", dump], timeout_s=SECONDS, beat=self._beat, env={"TZ": "UTC"})
+
+    @contextmanager
+    def _segment(self, path: str) -> Iterator[Path | None]:
+        """Yield a temporary copy of an archived segment, or None if it cannot be decrypted or decompressed."""
         with TemporaryDirectory() as place:
             file = Path(place) / wal_name(path)
-            # pgBackRest decrypts but does not decompress. pg_waldump always exits with an error at the end of the WAL.
-            get, there = shlex.join(self.command("repo-get", path)), shlex.quote(str(file))
-            waldump = program("pg_waldump", archive_major(path.split("/")[2]))
-            dump = f"{get} | zstd -dqfo {there} && {{ {waldump} --rmgr={kind} {there} || true; }}"
-            return run(["sh", "-c", dump], timeout_s=SECONDS, beat=self._beat, env={"TZ": "UTC"})
+            # pgBackRest decrypts but does not decompress.
+            get = f"{shlex.join(self.command('repo-get', path))} | zstd -dqfo {shlex.quote(str(file))}"
+            try:
+                run(["sh", "-c", get], timeout_s=SECONDS, beat=self._beat, env={"TZ": "UTC"})
+            except CommandFailed as error:
+                if not self.is_damage(error, path.split("/")[1]):
+                    raise
+                file.unlink(missing_ok=True)
+            yield file if file.exists() else None
 
 
 def _from_the_end(span: Span) -> Iterator[Segment]:

@@ -6,12 +6,14 @@ A lineage is one continuous history of a cluster, and names its backups.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
-from ha.backup.catalog import Backup, Span
+from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.recovery_target import parse_point
 from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.restore.damage import describe_damage
 from ha.backup.restore.restore_from_backup import Unreachable
+from ha.base.process import CommandFailed
 from ha.postgres.cloning.clone import run_copy
 from ha.postgres.data_directory import Volume, new_tablespace_home
 
@@ -25,26 +27,51 @@ def newest_intact(spans: Sequence[Span]) -> Backup | None:
     return next((each for each in reversed(spans[-1].backups) if not each.damaged), None) if spans else None
 
 
+def _candidates(tool: ArchiveReader, stanza: Stanza) -> Iterator[Backup]:
+    """Yield the backups that `newest_intact` would choose one after another."""
+    seen: set[Backup] = set()
+    for read in (tool.spans, tool.older_spans):
+        spans = read(stanza, parse_point("latest"))
+        backups = spans[-1].backups if spans else ()
+        yield from (one for one in reversed(backups) if not (one.damaged or one in seen))
+        seen.update(backups)
+
+
 def copy_backup(
     tool: ArchiveReader,
     volume: Volume,
     lineage: str,
     beat: Callable[[], None],
     unwanted: Callable[[], str | None],
+    may_fall_back: Callable[[Backup], bool] = lambda backup: True,
 ) -> str:
     """Copy a backup into the directory beside PGDATA, and return the restore_command for its WAL.
 
+    If a backup has a missing or damaged file, the next older one that `may_fall_back` accepts is copied.
     Raises Unreachable, CommandFailed, Abandoned, SettingsError and OSError.
     """
     tool.configure_reader()
     stanza = tool.stanza(lineage)
-    backup = newest_intact(tool.spans(stanza, parse_point("latest")))
-    if backup is None:
-        raise Unreachable(stanza.why or "no backup is intact and has all WAL since")
-    log.info("copying the backup %s of %s", backup.label, lineage)
-    volume.clear_incoming(beat)
-    volume.incoming.mkdir(mode=0o700)
-    # The old data may still use the tablespace locations that the backup names.
-    spaces = f"--tablespace-map-all={new_tablespace_home(volume.spaces)}"
-    run_copy([*tool.restore(lineage, backup.label, volume.incoming), spaces], beat=beat, unwanted=unwanted)
-    return tool.fetch(lineage, volume.incoming)
+    damage = ""
+    for backup in _candidates(tool, stanza):
+        if damage and not may_fall_back(backup):
+            continue
+        if damage:
+            log.warning("falling back to the backup %s, because %s", backup.label, damage)
+        log.info("copying the backup %s of %s", backup.label, lineage)
+        volume.clear_incoming(beat)
+        volume.incoming.mkdir(mode=0o700)
+        # The old data may still use the tablespace locations that the backup names.
+        spaces = f"--tablespace-map-all={new_tablespace_home(volume.spaces)}"
+        try:
+            run_copy(
+                [*tool.restore(lineage, backup.label, volume.incoming), spaces], beat=beat, unwanted=unwanted
+            )
+        except CommandFailed as error:
+            if not tool.is_damage(error, lineage):
+                raise
+            damage = describe_damage(backup.label, error)
+        else:
+            return tool.fetch(lineage, volume.incoming)
+    why = "no backup is intact and has all WAL since"
+    raise Unreachable(stanza.why or (f"{why}: {damage}" if damage else why))

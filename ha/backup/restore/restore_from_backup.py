@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
@@ -23,10 +23,12 @@ from ha.backup.lineage import mint
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.restore.damage import describe_damage
 from ha.backup.restore.empty_start import EmptyStart
 from ha.backup.restore.recovered_server import Connect, recovered_server
 from ha.backup.restore.replayed_tablespaces import ReplayedTablespaces, remove_stale_links
 from ha.backup.restore.restore_growth import SPARE, grow_if_short, wait_for_space
+from ha.backup.restore.wal_gaps import Gap, WalGaps
 from ha.backup.restore.wal_prefetch import WalPrefetch
 from ha.backup.succession import CURRENT, NONE, current, installation_of, newer_data_warning
 from ha.base.atomic_file import sync_folder
@@ -41,7 +43,7 @@ from ha.postgres.data_directory import Volume, new_tablespace_home
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.sessions.platform_sessions import HOME
 from ha.postgres.version import activate, why_unsupported
-from ha.postgres.wal.wal_names import ancestors, history_name, segment_of
+from ha.postgres.wal.wal_names import Ancestor, Segment, ancestors, history_name
 
 __all__ = [
     "RecoveryTarget",
@@ -64,6 +66,14 @@ USELESS = (
     "which is before backup lsn",
 )
 """The errors of PostgreSQL and pgBackRest for a backup that ends on an abandoned branch or after the target."""
+ENDS_OF_WAL = (
+    TOO_EARLY,
+    *USELESS[:2],
+    "could not locate required checkpoint",
+    "could not find redo location",
+)
+"""The errors of a replay that lacks WAL."""
+NOT_FETCHED = "could not restore file"
 TARGET, REPLACED = "restore.json", "restore.replaced"
 """The files on the volume with the recovery target, and with the lineage of the data that the restore replaces."""
 OWN = f"""
@@ -101,6 +111,23 @@ def keep_target(volume: Volume, target: RecoveryTarget, replaced: str = "") -> N
 
 class Unreachable(RuntimeError):
     """The recovery target cannot be reached. The message says which targets can."""
+
+
+class EndsAtGap(Unreachable):
+    """The replay of a backup cannot get past a missing or damaged WAL segment."""
+
+    def __init__(self, gap: Gap) -> None:
+        super().__init__(str(gap))
+        self.gap = gap
+
+
+class DamagedBackup(Unreachable):
+    """A file that a backup needs is missing or damaged."""
+
+
+def _skipping(fetch: str, damaged: Collection[Segment]) -> str:
+    """Return a restore_command that reports these segments as missing, and runs `fetch` for all other files."""
+    return "".join(["{ ", *(f"[ %f != {segment.name} ] && " for segment in damaged), fetch, "; }"])
 
 
 def recovery_options(fetch: str, wanted: RecoveryPoint, timeline: str) -> dict[str, str]:
@@ -187,7 +214,12 @@ class Restoring:
         self._unwanted = unwanted
         self._look = look
         """Called with PostgreSQL's socket folder while the restored databases run, before any client can connect."""
+        self._say = say
         self.tool = ArchiveReader(settings, beat=beat)
+        self.fallbacks: list[str] = []
+        """What was missing or damaged in the backups that the last restore has passed over."""
+        self._last_failure: dict[RecoveryTarget, str] = {}
+        self._requested: Segment | None = None
         self._empty_start = EmptyStart(self.tool, installation_of(settings), beat, unwanted, say)
 
     @property
@@ -211,6 +243,17 @@ class Restoring:
         """
         if not target.lineage:
             raise Unreachable(self._empty_start.why_not())
+        # An attempt can take hours, and would hide the error of the one before for that long.
+        if why := self._last_failure.get(target):
+            self._say(f"restoring {target.lineage} to {target.at} again; the last attempt failed: {why}")
+        self.fallbacks, self._last_failure = [], {}
+        try:
+            self._restore(target)
+        except (Unreachable, CommandFailed) as error:
+            self._last_failure = {target: failed(error)}
+            raise
+
+    def _restore(self, target: RecoveryTarget) -> None:
         wanted, tool = self._read(target), self.tool
         tool.configure_reader()
         stanza = tool.stanza(self._lineage(target))
@@ -245,20 +288,61 @@ class Restoring:
         timeline: str,
     ) -> set[str]:
         """Restore the first of these backups that reaches the target, and return what `_replay` returns."""
-        must_search = bool(wanted.name)
+        must_search, is_complete, tried = bool(wanted.name), False, set[Backup]()
+        gaps, gap = WalGaps(self.tool, stanza), None
         while True:
             backup, *chosen = chosen
+            tried.add(backup)
             try:
+                if str(wanted) == "latest":
+                    self._refuse_listed_gap(gaps, spans, backup)
                 self._copy(stanza, backup)
-                return self._replay(stanza, wanted, timeline)
-            except CommandFailed as error:
-                if not (chosen and is_for_an_older_one(error.output, wanted)):
+                return self._replay_until_gap(stanza, wanted, timeline)
+            except (CommandFailed, DamagedBackup, EndsAtGap) as error:
+                if isinstance(error, CommandFailed) and not is_for_an_older_one(error.output, wanted):
                     raise
-                if must_search and chosen[1:]:
-                    chosen, must_search = self._before_point(chosen, stanza, spans, wanted.name), False
-                if not chosen:
-                    raise
-                log.warning("restoring %s failed, trying an older backup: %s", backup.label, failed(error))
+                failure = error
+            if isinstance(failure, DamagedBackup):
+                self.fallbacks.append(str(failure))
+            # A restore point that has not been searched for may lie before the gap.
+            if isinstance(failure, EndsAtGap) and not (must_search or failure.gap.follows(wanted)):
+                gap = failure.gap
+            if must_search and chosen[1:]:
+                chosen, must_search = self._before_point(chosen, stanza, spans, wanted.name), False
+            if not (chosen or is_complete or gap):
+                is_complete, spans = True, self.tool.older_spans(stanza, wanted)
+                older = choose(stanza, wanted, spans)
+                chosen = [] if isinstance(older, str) else intact_first(older, spans)
+            chosen = [
+                one for one in chosen if one not in tried and not (gap and one.first <= gap.segment.number)
+            ]
+            if not chosen:
+                raise self._exhausted(failure, gap)
+            note = f"falling back to the backup {chosen[0].label}, because {self._reason(backup, failure)}"
+            log.warning("%s", note)
+            self._say(f"restoring {stanza.lineage} to {wanted}: {note}")
+
+    @staticmethod
+    def _reason(backup: Backup, failure: Exception) -> str:
+        return (
+            str(failure)
+            if isinstance(failure, DamagedBackup)
+            else f"{backup.label} failed: {failed(failure)}"
+        )
+
+    def _exhausted(self, failure: Exception, gap: Gap | None) -> Exception:
+        """Return the error of a restore that has no backup left."""
+        if not self.fallbacks:
+            return failure
+        then = f"for the others, {gap}" if gap else "no other backup reaches the target"
+        return Unreachable(f"{self.fallbacks[-1]}; {then}")
+
+    def _refuse_listed_gap(self, gaps: WalGaps, spans: Sequence[Span], backup: Backup) -> None:
+        """Raise EndsAtGap if the listing shows that a replay from this backup would not reach the archive's end."""
+        span = next(one for one in spans if backup in one.backups)
+        # Parallel uploads leave gaps for a moment. An agent tries again, but a scratch pod has only this attempt.
+        if (self._installation or span is not spans[-1]) and (gap := gaps.after(span)):
+            raise EndsAtGap(gap)
 
     def _before_point(
         self, backups: list[Backup], stanza: Stanza, spans: Sequence[Span], name: str
@@ -314,12 +398,52 @@ class Restoring:
         command = self.tool.restore(stanza.lineage, backup.label, volume.incoming)
         # This pod may lack the backup's tablespace locations, or older data may still use them.
         command.append(f"--tablespace-map-all={new_tablespace_home(volume.spaces)}")
-        run_copy(command, beat=self._beat, unwanted=self._unwanted)
+        try:
+            run_copy(command, beat=self._beat, unwanted=self._unwanted)
+        except CommandFailed as error:
+            if not self.tool.is_damage(error, stanza.lineage):
+                raise
+            log.warning("%s", error)
+            raise DamagedBackup(describe_damage(backup.label, error)) from error
 
-    def _replay(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
+    def _replay_until_gap(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
+        """Replay, and return what `_replay` returns. Raises EndsAtGap if the target lies behind a gap."""
+        damaged: set[Segment] = set()
+        to_gap = False
+        while True:
+            self._requested = None
+            try:
+                return self._replay(stanza, wanted, timeline, damaged, to_gap)
+            except CommandFailed as error:
+                segment, gaps = self._requested, WalGaps(self.tool, stanza)
+                if (
+                    segment
+                    and NOT_FETCHED in error.output
+                    and segment not in damaged
+                    and gaps.is_damaged(segment)
+                ):
+                    # PostgreSQL reads ahead, so the target may still lie before this segment.
+                    damaged.add(segment)
+                    continue
+                lacks_wal = any(words in error.output for words in ENDS_OF_WAL)
+                if not (segment and lacks_wal and (gap := gaps.at_request(segment))):
+                    raise
+                if to_gap or not gap.follows(wanted):
+                    raise EndsAtGap(gap) from error
+                # PostgreSQL stops only at a commit after the target, and there is none before the gap.
+                to_gap = True
+
+    def _replay(
+        self,
+        stanza: Stanza,
+        wanted: RecoveryPoint,
+        timeline: str,
+        damaged: Collection[Segment] = (),
+        to_gap: bool = False,
+    ) -> set[str]:
         """Run a private PostgreSQL on the copy until it reaches the target, then detach the data from its source.
 
-        Return the IDs of the installations that have written the data.
+        Return the IDs of the installations that have written the data. to_gap: the target is the end of the WAL.
         """
         data = self._volume.incoming
         prepare_recovery(self._settings, data, "recovery.signal")
@@ -328,7 +452,7 @@ class Restoring:
             while True:
                 render_config(self._settings, limits)
                 try:
-                    owners = self._finish(stanza, wanted, timeline)
+                    owners = self._finish(stanza, wanted, timeline, damaged, to_gap)
                 except CommandFailed as error:
                     if wait_for_space(self._volume, self._beat, self._unwanted):
                         continue
@@ -344,12 +468,21 @@ class Restoring:
                     tablespaces.make_permanent()
                     return owners
 
-    def _finish(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
+    def _finish(
+        self,
+        stanza: Stanza,
+        wanted: RecoveryPoint,
+        timeline: str,
+        damaged: Collection[Segment] = (),
+        to_gap: bool = False,
+    ) -> set[str]:
         """Attempt the replay once, with the limits (such as max_connections) that are configured now."""
         data = self._volume.incoming
         prefetch = WalPrefetch(data, partial(self.tool.fetch_file, stanza.lineage, data))
-        fetch = prefetch.restore_command(self.tool.fetch(stanza.lineage, data))
-        recovery = recovery_options(fetch, wanted, timeline)
+        fetch = prefetch.restore_command(_skipping(self.tool.fetch(stanza.lineage, data), damaged))
+        recovery = recovery_options(fetch, RecoveryPoint() if to_gap else wanted, timeline)
+        # This creates the folder in which restore_command notes its requests.
+        prefetch.poll()
 
         def beat() -> None:
             # A replay can take hours, and each restore_command reads the configuration.
@@ -362,9 +495,16 @@ class Restoring:
             return self._unwanted()
 
         with ExitStack() as running:
-            with _without_alter_system(data), closing(prefetch):
-                server = recovered_server(self._settings, data, recovery, beat, unwanted)
-                folder, connect = running.enter_context(server)
+            try:
+                with _without_alter_system(data), closing(prefetch):
+                    server = recovered_server(self._settings, data, recovery, beat, unwanted)
+                    folder, connect = running.enter_context(server)
+            finally:
+                self._requested = prefetch.requested
+            if str(wanted) == "latest" and (
+                gap := WalGaps(self.tool, stanza).short_of_end(self._end(connect))
+            ):
+                raise EndsAtGap(gap)
             with closing(connect(HOME)) as session, session.cursor() as cursor:
                 cursor.execute(LINEAGES)
                 known = {lineage: owner for lineage, owner, _ in cursor.fetchall()}
@@ -372,8 +512,6 @@ class Restoring:
             owner = self._installation.now.id if self._installation else ""
             detach(data, connect, lineage, f"{stanza.lineage} at {wanted}", owner)
             remove_stale_links(data, connect)
-            if str(wanted) == "latest" and self._ends_early(stanza, connect):
-                log.error("the archive of %s has a hole: later changes cannot be restored", stanza.lineage)
             self._look(folder, connect)
             log.info(
                 "restored %s as it was at %s; its new lineage is %s",
@@ -383,11 +521,10 @@ class Restoring:
             )
         return set(filter(None, known.values()))
 
-    def _ends_early(self, stanza: Stanza, connect: Connect) -> bool:
-        """Return whether the replay ended before the archive's last segment, as it silently does at a missing one."""
+    def _end(self, connect: Connect) -> Ancestor:
+        """Return the timeline and the LSN at which the replay has ended."""
         with closing(connect(HOME)) as session, session.cursor() as cursor:
             cursor.execute("SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)")
             [(timeline,)] = cursor.fetchall()
         history = self._volume.incoming / "pg_wal" / history_name(int(timeline, 16))
-        end = segment_of(ancestors(history.read_text())[-1].until)
-        return stanza.last is not None and end < stanza.last.number
+        return ancestors(history.read_text())[-1]

@@ -33,6 +33,8 @@ class WalPrefetch:
         self._folder, self._command = data / "pg_wal" / "prefetched", command
         self._fetches: dict[str, subprocess.Popen[bytes]] = {}
         """The running and finished fetches by segment name. One that has failed is not repeated."""
+        self.requested: Segment | None = None
+        """After `close`, the segment that PostgreSQL has requested last, if its last request was for a segment."""
 
     def restore_command(self, fetch: str) -> str:
         """Return a restore_command that notes the requested file, and runs `fetch` unless that file is prefetched."""
@@ -61,6 +63,8 @@ class WalPrefetch:
 
     def close(self) -> None:
         """Stop the fetches, and remove their files. Raises OSError."""
+        with suppress(FileNotFoundError):
+            self.requested = segment_named((self._folder / REQUESTED).read_text().strip())
         for name in list(self._fetches):
             self._drop(name)
         for file in self._folder.glob("*"):

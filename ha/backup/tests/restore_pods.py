@@ -72,7 +72,7 @@ def pod(folder, name, *more_mounts, size="50%"):
         f"--env=POD_NAME={name}",
         f"--name=restore-pod-{secrets.token_hex(4)}",
     ]
-    container = _docker("run", *options, newest_image("postgres"), "900")
+    container = _docker("run", *options, newest_image("postgres"), "3600")
     try:
         yield Pod(container)
     finally:

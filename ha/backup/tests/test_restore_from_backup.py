@@ -15,8 +15,10 @@ from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore import restore_from_backup as tested
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable, recovery_options
+from ha.backup.restore.wal_gaps import archive_end
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
+from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment
 from ha.tests.stand_ins import World
 
 AT = datetime(2026, 12, 20, 13, 3, tzinfo=UTC)
@@ -206,3 +208,37 @@ def test_a_replay_gets_replaced_keys(world, monkeypatch, tmp_path):
     monkeypatch.setattr("ha.backup.restore.restore_from_backup.recovered_server", replay)
     with pytest.raises(OSError, match="repo1-s3-key=new"):
         restoring._finish(Stanza("a"), RecoveryPoint(), "1")
+
+
+def test_the_fallback_goes_on_to_the_backups_whose_wal_was_not_listed_at_first(world, monkeypatch):
+    instance, seen, notes = world.instance, [], []
+    restoring = Restoring(instance.settings, instance.volume, lambda: None, lambda: None, say=notes.append)
+    restoring.tool, oldest = Archive(instance.settings), Backup("oldest", True, 1)
+
+    def copy(stanza, backup):
+        seen.append(backup.label)
+        raise tested.DamagedBackup(f"{backup.label} is damaged")
+
+    monkeypatch.setattr(restoring.tool, "older_spans", lambda *_: [Span((oldest, *BACKUPS), ())])
+    monkeypatch.setattr(restoring, "_copy", copy)
+    for _ in range(2):
+        with pytest.raises(Unreachable, match="oldest is damaged; no other backup"):
+            restoring.run(RecoveryTarget("20261218-210405-3f9c", "latest"))
+    assert seen == ["new", "middle", "old", "oldest"] * 2
+    assert "falling back to the backup middle, because new is damaged" in notes[0]
+    assert "the last attempt failed: oldest is damaged" in notes[3]
+
+
+@pytest.mark.parametrize(
+    ("last", "before", "timeline", "end"),
+    [
+        pytest.param(Segment(9, 1), (), 0, 9, id="one timeline"),
+        pytest.param(Segment(9, 2), ((1, 5),), 2, 9, id="the newest timeline has segments"),
+        pytest.param(Segment(3, 1), ((1, 5),), 2, 3, id="its history is ahead of the archive"),
+        pytest.param(Segment(9, 1), ((1, 5),), 2, 4, id="segments after the fork"),
+        pytest.param(Segment(9, 2), ((1, 5),), 3, 4, id="an abandoned timeline"),
+    ],
+)
+def test_segments_of_an_abandoned_branch_are_no_gap(last, before, timeline, end):
+    forks = [Ancestor(one, number * SEGMENT_BYTES + 100) for one, number in before]
+    assert archive_end(last, forks, timeline) == end

@@ -92,11 +92,13 @@ def test_a_segment_that_cannot_be_fetched_is_a_gap(
         timeline=1, restored=lambda: SEGMENT, error=lambda: error, wake=list, finish=list
     )
 
-    def copy_backup(*_):
+    def copy_backup(*given):
+        # If that backup is damaged, one from before the segment that cannot be fetched must not replace the copy.
+        assert [given[-1](one) for one in spans[0].backups] == [False, True]
         done.append("restored")
         raise follow.Abandoned
 
-    spans = [Span((Backup("F", True, 0, first=backup_begins, last=backup_begins),), wal)]
+    spans = [Span(tuple(Backup("F", True, 0, first=one, last=one) for one in (1, backup_begins)), wal)]
     monkeypatch.setattr(follow, "Replay", lambda *_: replay)
     monkeypatch.setattr(follow, "copy_backup", copy_backup)
     monkeypatch.setattr(follow, "why_unsupported", lambda *_: None)
