@@ -195,7 +195,7 @@ def find_backups(
     if str(wanted) == "latest" and (gap := _listed_gap(tool, lineage)):
         # Parallel uploads leave gaps for a moment, so only one that outlasts them counts.
         archive_all()
-        if (again := _listed_gap(tool, lineage)) and again.segment == gap.segment:
+        if (again := _listed_gap(tool, lineage)) and again.number == gap.number:
             raise RestoreRefused(str(again))
     return chosen
 

@@ -6,6 +6,7 @@ A span is a stretch of archived WAL without a gap, together with the backups tha
 from __future__ import annotations
 
 import hashlib
+import logging
 import re
 import shlex
 import time
@@ -47,6 +48,7 @@ from ha.postgres.wal.wal_names import SEGMENT_BYTES, SEGMENTS_PER_LOG, Segment, 
 
 __all__ = ["ArchiveReader"]
 
+log = logging.getLogger("ha.restore")
 NEXT = 3
 """How many segments after a target time are searched first for a commit.
 
@@ -241,6 +243,7 @@ class ArchiveReader(PgBackRest):
             except CommandFailed as error:
                 if not self.is_damage(error, path.split("/")[1]):
                     raise
+                log.warning("the archived segment %s is damaged", file.name)
                 file.unlink(missing_ok=True)
             yield file if file.exists() else None
 

@@ -297,7 +297,9 @@ class Restoring:
                 if str(wanted) == "latest":
                     self._refuse_listed_gap(gaps, spans, backup)
                 self._copy(stanza, backup)
-                return self._replay_until_gap(stanza, wanted, timeline)
+                # A backup needs no history file to stay on its own timeline.
+                is_later = timeline.isdecimal() and backup.timeline > int(timeline)
+                return self._replay_until_gap(stanza, wanted, "current" if is_later else timeline)
             except (CommandFailed, DamagedBackup, EndsAtGap) as error:
                 if isinstance(error, CommandFailed) and not is_for_an_older_one(error.output, wanted):
                     raise
@@ -313,22 +315,15 @@ class Restoring:
                 is_complete, spans = True, self.tool.older_spans(stanza, wanted)
                 older = choose(stanza, wanted, spans)
                 chosen = [] if isinstance(older, str) else intact_first(older, spans)
-            chosen = [
-                one for one in chosen if one not in tried and not (gap and one.first <= gap.segment.number)
-            ]
+            chosen = [one for one in chosen if one not in tried and not (gap and one.first <= gap.number)]
             if not chosen:
                 raise self._exhausted(failure, gap)
-            note = f"falling back to the backup {chosen[0].label}, because {self._reason(backup, failure)}"
+            if isinstance(failure, DamagedBackup):
+                note = f"falling back to the backup {chosen[0].label}, because {failure}"
+            else:
+                note = f"restoring {backup.label} failed, trying another backup: {failed(failure)}"
             log.warning("%s", note)
             self._say(f"restoring {stanza.lineage} to {wanted}: {note}")
-
-    @staticmethod
-    def _reason(backup: Backup, failure: Exception) -> str:
-        return (
-            str(failure)
-            if isinstance(failure, DamagedBackup)
-            else f"{backup.label} failed: {failed(failure)}"
-        )
 
     def _exhausted(self, failure: Exception, gap: Gap | None) -> Exception:
         """Return the error of a restore that has no backup left."""

@@ -15,21 +15,25 @@ from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore.archive_folders import ArchiveFolders
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.wal_runs import runs
-from ha.postgres.wal.wal_names import Ancestor, Segment, segment_of
+from ha.postgres.wal.wal_names import Ancestor, Segment, history_name, segment_of
 
 __all__ = ["Gap", "WalGaps", "archive_end"]
 
 
 @dataclass(frozen=True)
 class Gap:
-    """The first segment that cannot be replayed. `reachable` is None if no backup is complete before it."""
+    """The first segment that cannot be replayed. `reachable` is None if no backup is complete before it.
+
+    file: the segment's name, or that of its timeline's history file if that is what the archive lacks.
+    """
 
     lineage: str
-    segment: Segment
+    number: int
+    file: str
     reachable: datetime | None
 
     def __str__(self) -> str:
-        what = f"the WAL of {self.lineage} has a gap: the segment {self.segment.name} is missing or damaged"
+        what = f"the WAL of {self.lineage} has a gap: {self.file} is missing or damaged"
         if self.reachable is None:
             return f"{what}, and no backup is complete before it"
         at = RecoveryPoint(self.reachable).spoken
@@ -82,6 +86,9 @@ class WalGaps:
 
     def at_request(self, requested: Segment) -> Gap | None:
         """Return the gap that has ended a replay whose last request was for this segment."""
+        listed = self._listed(requested.number)
+        if listed and listed.timeline > max(requested.timeline, self._folders.timeline):
+            return self._gap(requested.number)
         gap = self._first_unusable(requested.number)
         # A damaged record may begin in the segment before.
         return gap or (self._gap(requested.number - 1) if self._is_damaged(requested.number - 1) else None)
@@ -109,10 +116,12 @@ class WalGaps:
         usable = replace(usable, backups=tuple(one for one in usable.backups if one.last < number))
         found = spans(usable, folders.between(first_needed(usable, RecoveryPoint()), number))
         near = self._listed(number) or self._listed(number - 1) or self._listed(number + 1)
-        segment = Segment(number, near.timeline if near else max(folders.timeline, 1))
+        timeline = near.timeline if near else max(folders.timeline, 1)
+        known = max(folders.timeline, *(one.timeline for one in usable.backups), 0)
+        file = history_name(timeline) if 0 < known < timeline else Segment(number, timeline).name
         if not found:
-            return Gap(stanza.lineage, segment, None)
+            return Gap(stanza.lineage, number, file, None)
         before = replace(found[-1], wal=found[-1].wal[: number - found[-1].wal[0].number])
         return Gap(
-            stanza.lineage, segment, replace(before, ends=self._tool.end_of(folders, before)).last_time
+            stanza.lineage, number, file, replace(before, ends=self._tool.end_of(folders, before)).last_time
         )

@@ -160,7 +160,9 @@ def test_latest_stays_closed_at_a_gap_and_names_a_time_with_all_earlier_rows(
 
 def test_latest_stays_closed_without_the_history_of_the_last_timeline(repository):
     repository.damage("archive/**/00000002.history", "missing")
-    repository.assert_closed_but_restorable(repository.restore(), [1, 2, 3, 4, 5])
+    result = repository.restore()
+    assert "00000002.history is missing" in result["error"]
+    repository.assert_closed_but_restorable(result, [1, 2, 3, 4, 5])
 
 
 def test_latest_does_not_fall_back_across_a_gap(repository):
