@@ -39,7 +39,8 @@ class Standing(StrEnum):
     MOVED = "moved"
     """The volumes have their old name in another Kubernetes cluster: it was rebuilt, or they are clones.
 
-    It runs no jobs and claims no site until `restore.purpose` decides. Unlike a copy, it retires when it is deposed.
+    Data without an identity counts too. It runs no jobs and claims no site until `restore.purpose` decides.
+    Unlike a copy, it retires when it is deposed.
     """
 
 
@@ -124,7 +125,7 @@ def at_start(
 
     | the volume has | ID | standing, unless `purpose` sets it |
     |---|---|---|
-    | no identity, and data | new | original |
+    | no identity, and data | new | moved |
     | no identity and no data | new | undecided if `names_lineage`, else original |
     | the identity of another namespace or StatefulSet | new | undecided; a copy stays one |
     | the identity of this name in another Kubernetes cluster | new | moved; a copy or an undecided one stays that |
@@ -136,8 +137,9 @@ def at_start(
     if stored is None:
         found = _new(here, now)
         if has_data:
-            # The data is from a release without identities.
-            found = found._decided(Standing.ORIGINAL)
+            # This may be a snapshot from a release without identities. It is only a guess, so that the peers' identity
+            # wins if the file was merely damaged.
+            found = replace(found, standing=Standing.MOVED)
         elif names_lineage:
             found = replace(found, standing=Standing.UNDECIDED)
     elif stored.place.name != here.name:

@@ -31,9 +31,13 @@ def installation_warnings(nodes: Iterable[AgentStatus]) -> list[str]:
     source = me.source or "another installation"
     jobs = "" if runs_jobs else ", and runs no subscription or pg_cron job"
     if me.standing is Standing.MOVED:
+        where = (
+            f"come from {source} in another Kubernetes cluster"
+            if me.source
+            else "do not name their installation"
+        )
         return [
-            f"the volumes come from {source} in another Kubernetes cluster, which may still run. So this installation "
-            f"backs up into a new lineage, takes no site's place{jobs}. {DECIDE}"
+            f"the volumes {where}, which may still run. So this installation takes no site's place{jobs}. {DECIDE}"
         ]
     if me.standing is Standing.UNDECIDED:
         return [

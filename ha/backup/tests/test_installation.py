@@ -68,8 +68,12 @@ def test_a_clone_of_a_copy_is_inert_in_any_cluster():
     assert start(replace(SOURCE, standing=COPY), REBUILT).standing is COPY
 
 
-def test_an_older_releases_data_is_the_original_despite_a_leftover_restore_setting():
-    assert start(names_lineage=True).standing is ORIGINAL
+@pytest.mark.parametrize("here", [HERE, REINSTALLED])
+def test_data_without_an_identity_may_be_a_clone_unless_a_peer_has_one(here):
+    unnamed, peer = start(here=here, now=500, names_lineage=True), start(SOURCE, here)
+    assert unnamed.standing is MOVED
+    assert agreed(unnamed, [peer]) == agreed(peer, [unnamed]) == peer
+    assert start(purpose="replacement").standing is REPLACEMENT
 
 
 def test_a_restore_of_a_named_lineage_is_inert_until_the_setting_is_gone():
@@ -171,7 +175,7 @@ def agent(settings, monkeypatch):
             str(n): NodeStatus("x", "primary", installation=one.status()) for n, one in enumerate(peers)
         }
         state = InstallationState(replace(settings, **changes), lambda: statuses)
-        state.load(has_data=True)
+        state.load(has_data=(settings.volume / FILE).exists() or (settings.volume / "pgdata").exists())
         return state
 
     return started
