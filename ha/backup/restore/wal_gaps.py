@@ -95,10 +95,12 @@ class WalGaps:
 
     def is_damaged(self, segment: Segment) -> bool:
         """Return whether the archive lists the segment, but has other content than was archived."""
-        return bool(file := self._folders.file(segment)) and not self._tool.is_intact(file.path)
+        file = self._folders.file(segment)
+        return file is not None and not self._tool.is_intact(file.path)
 
     def _is_damaged(self, number: int) -> bool:
-        return bool(segment := self._listed(number)) and self.is_damaged(segment)
+        segment = self._listed(number)
+        return segment is not None and self.is_damaged(segment)
 
     def _listed(self, number: int) -> Segment | None:
         found = (run for run in runs(self._folders.between(number, number)) if number in run.numbers)
