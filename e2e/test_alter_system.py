@@ -25,7 +25,10 @@ INCREASES = {
 """How much the test raises each parameter. All of them must be at least as high on a standby as on the primary."""
 NEXT_SEGMENT = "SELECT pg_logical_emit_message(true, 'test', ''), pg_switch_wal()"
 BACKLOG = 4
-"""The segments that wait for the archive: more than 32 MB, and less than the default wal_keep_size."""
+"""The segments that wait for the archive."""
+OLDEST_RETAINED = (
+    "SELECT pg_walfile_name(restart_lsn) FROM pg_replication_slots WHERE slot_name = 'node_0_epoch_0'"
+)
 REPLAYS = "SELECT wait_event <> 'RecoveryPause' FROM pg_stat_activity WHERE backend_type = 'startup'"
 
 
@@ -116,16 +119,17 @@ def test_a_low_wal_keep_size_loses_no_wal_while_the_backup_repository_is_down(
     kept = partial(show, kubectl, pod, "wal_keep_size")
     psql(kubectl, pod, "ALTER SYSTEM SET wal_keep_size = 0", RELOAD)
     try:
-        eventually(kept, lambda seen: seen == ["32MB"], within=DEADLINES.restarted)
+        eventually(kept, lambda seen: seen == ["0"], within=DEADLINES.restarted)
         kubectl("scale", "statefulset/backup", "--replicas=0")
         kubectl("wait", "pod/backup-0", "--for=delete", "--timeout=50s")
         [first] = psql(kubectl, pod, "SELECT pg_walfile_name(pg_current_wal_insert_lsn())")
         psql(kubectl, pod, *[NEXT_SEGMENT] * BACKLOG)
-        eventually(kept, lambda seen: seen != ["32MB"], within=DEADLINES.restarted)
         psql(kubectl, pod, "CHECKPOINT", NEXT_SEGMENT, "CHECKPOINT")
         assert first in psql(kubectl, pod, "SELECT name FROM pg_ls_waldir()")
+        assert kept() == ["0"]
         kubectl("scale", "statefulset/backup", "--replicas=1")
-        eventually(kept, lambda seen: seen == ["32MB"], within=DEADLINES.healthy)
+        retained = partial(psql, kubectl, pod, OLDEST_RETAINED)
+        eventually(retained, lambda seen: seen[0] > first, within=DEADLINES.healthy)
         assert not backup_status(status(kubectl, pod)["nodes"])["broken"]
     finally:
         kubectl("scale", "statefulset/backup", "--replicas=1")

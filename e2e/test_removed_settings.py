@@ -135,5 +135,5 @@ def test_the_effect_is_gone_or_the_status_says_how_to_remove_it(other: OtherDepl
     assert other.kubectl("get", "secret/db-shop", f"--namespace={other.namespace}-api")
     assert other("get", "service/mine")
     assert other.as_client("SELECT user") == "shop"
-    slots = "SELECT count(*) FROM pg_replication_slots"
+    slots = "SELECT count(*) FROM pg_replication_slots WHERE slot_name <> 'node_0_epoch_0'"
     eventually(lambda: other.sql("postgres-0", slots), (0).__eq__, within=DEADLINES.healthy)

@@ -58,7 +58,7 @@ WRITERS = load("drain").model_copy(
 MORE_PODS = "budget"
 """The history check that is expected to fail here, because it assumes exactly three pods."""
 FIVE, READERS, NO_READERS = "postgres.nodes=5", "postgres.readers=2", "postgres.readers=0"
-SLOTS = "SELECT count(*) FROM pg_replication_slots WHERE slot_name LIKE 'node%'"
+SLOTS = "SELECT count(*) FROM pg_replication_slots WHERE slot_name LIKE 'node_1%'"
 ROWS = "SELECT count(*) FROM repmgr.nodes WHERE active"
 
 

@@ -55,6 +55,9 @@ FAILPOINTS: Mapping[str, Failpoint] = {
         Failpoint("archive-gate-open", "instance: WAL is archived before any standby has acknowledged it"),
         Failpoint("archive-refill-off", "instance: a new primary skips WAL that the old one did not archive"),
         Failpoint(
+            "archive-slot-off", "instance: the agent relies on a slot for unarchived WAL, but has none"
+        ),
+        Failpoint(
             "archive-holds-stop", "instance: PostgreSQL archives WAL itself, which delays its shutdown"
         ),
         Failpoint("hold-off", "instance: a switchover does not pause PgBouncer"),

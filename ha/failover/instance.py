@@ -140,9 +140,7 @@ class Instance:
             self.peers.voter_statuses,
             self.control.status,
             self.installation,
-            WalRetention(
-                settings.run, self.control.altered, lambda: self.declared.now.parameters, derived.now
-            ),
+            WalRetention(settings.run, self.control.altered, lambda: self.declared.now.parameters),
             lambda: self.declared.now.backup,
         )
         self.in_place_restore = InPlaceRestore(

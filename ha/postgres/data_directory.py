@@ -36,6 +36,7 @@ from ha.postgres.version import major_of, program
 from ha.postgres.wal.wal_names import parse_lsn
 
 __all__ = [
+    "ARCHIVE_SLOT",
     "OWN_SLOT",
     "Acknowledged",
     "LocalData",
@@ -54,6 +55,11 @@ __all__ = [
 log = logging.getLogger("ha.volume")
 OWN_SLOT = r"node_[0-9]+_epoch_[0-9]+(_aside)?"
 """Matches the names of the agents' physical replication slots. All other slots belong to users."""
+ARCHIVE_SLOT = "node_0_epoch_0"
+"""The slot that retains unarchived WAL. No instance has the node_id 0.
+
+The name matches OWN_SLOT, so that after a rollback an agent of 0.16.0 drops the slot, which it would never advance.
+"""
 SLOT = struct.Struct("<80xIi")
 """Two fields of a replication slot's state file (slot.c, ReplicationSlotOnDisk).
 They are the database OID (0 for a physical slot) and the persistency (0 for a slot that survives a restart).
@@ -316,15 +322,15 @@ class Volume:
     def make_standby(self) -> None:
         """Configure the data to start as a standby without an upstream.
 
-        The agents' slots from this instance's time as primary are removed, because a standby from that time could
-        reconnect through them. Users' slots are kept, because this instance may be elected primary again.
+        The standbys' slots from this instance's time as primary are removed, because a standby from that time could
+        reconnect through them. The archive's and users' slots are kept, because this instance may be primary again.
         """
         (self.pgdata / "standby.signal").touch()
         self.set_upstream({})
         kept = _slots(self.pgdata)
         for slot in (self.pgdata / "pg_replslot").glob("*"):
             # A slot whose state file was truncated by a crash would keep PostgreSQL from starting.
-            if slot.name not in kept or re.fullmatch(OWN_SLOT, slot.name):
+            if slot.name not in kept or (re.fullmatch(OWN_SLOT, slot.name) and slot.name != ARCHIVE_SLOT):
                 shutil.rmtree(slot)
 
     def set_upstream(self, upstream: Mapping[str, str]) -> None:

@@ -27,7 +27,7 @@ from ha.base.process import all_pids, process, send
 from ha.base.settings import Member, Settings
 from ha.postgres.config.files import Admission
 from ha.postgres.conninfo import conninfo, fetch_settings, slot_name, upstream_settings
-from ha.postgres.data_directory import OWN_SLOT, Volume
+from ha.postgres.data_directory import ARCHIVE_SLOT, OWN_SLOT, Volume
 from ha.postgres.monitoring.health import Sampler
 from ha.postgres.monitoring.status import CLOSED, NodeStatus
 from ha.postgres.server import Server
@@ -451,7 +451,7 @@ def ensure_slot(connection: psycopg2.extensions.connection, slot: str) -> None:
 def ensure_slots(connection: psycopg2.extensions.connection, settings: Settings, epoch: Epoch) -> None:
     """Drop the agents' other slots, and create this epoch's slot for every peer.
 
-    Users' slots stay. So do this epoch's slots of non-voting instances, which a primary has after a restart.
+    Users' slots and the archive's stay. So do this epoch's slots of non-voting instances, as after a primary's restart.
     """
     wanted = [slot_name(peer, epoch) for peer in settings.peers]
     non_voting = [slot_name(one, epoch) for one in settings.possible if one not in settings.members]
@@ -459,7 +459,7 @@ def ensure_slots(connection: psycopg2.extensions.connection, settings: Settings,
         cursor.execute(
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots"
             " WHERE NOT active AND slot_type = 'physical' AND slot_name ~ %s AND slot_name <> ALL(%s)",
-            (f"^{OWN_SLOT}$", wanted + non_voting),
+            (f"^{OWN_SLOT}$", [*wanted, *non_voting, ARCHIVE_SLOT]),
         )
     for slot in wanted:
         ensure_slot(connection, slot)

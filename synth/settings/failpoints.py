@@ -50,6 +50,8 @@ class Failpoints:
     """WAL is archived before any standby has acknowledged it."""
     archive_refill_off: Flag = False
     """A new primary does not archive the WAL that the former primary left unarchived."""
+    archive_slot_off: Flag = False
+    """No replication slot retains unarchived WAL."""
     archive_holds_stop: Flag = False
     """A primary's shutdown waits for WAL archiving."""
     hold_off: Flag = False

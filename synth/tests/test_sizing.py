@@ -139,7 +139,6 @@ def test_reserved_connections_come_out_of_the_poolers_share() -> None:
         ([f"{P}log_destination=jsonlog"], "can only be stderr"),
         ([f"{P}ssl=off"], "not encrypted"),
         ([f"{P}track_counts=off"], "stops autovacuum"),
-        ([f"{P}wal_keep_size=32MB", "backup.kind=volume"], "until it is archived"),
         ([f"{P}max_parallel_workers=16"], "max_worker_processes is lower"),
         ([f"{P}min_wal_size=1GB"], "max_wal_size is lower"),
         ([f"{P}maintenance_work_mem=4GB"], "can exceed postgres.resources.memory_limit (3Gi)"),

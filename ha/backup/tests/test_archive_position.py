@@ -8,12 +8,12 @@ from ha.backup.catalog import Stanza
 from ha.backup.wal_archiving.archive_position import (
     KEPT,
     Retention,
-    at_least,
     end_of,
     histories,
     kept,
     next_retention,
     segment_at,
+    wal_keep_size,
 )
 from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, ancestors, segment_named
@@ -61,17 +61,21 @@ def test_wal_keep_size_covers_the_backlog_and_rarely_changes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("count", "waiting", "free_mb", "segments"),
+    ("count", "limit", "is_in_slot", "free_mb", "segments"),
     [
-        pytest.param(KEPT, 1, 9000, 2, id="no backlog"),
-        pytest.param(KEPT, 2, 9000, KEPT, id="a small backlog"),
-        pytest.param(KEPT, 2, 600, 2, id="a small backlog on a nearly full volume"),
-        pytest.param(48, 20, 2560, 48 + 64, id="a margin for a checkpoint that does not reload"),
-        pytest.param(48, 20, 2559, 48, id="no margin that could cause a warning"),
+        pytest.param(KEPT, 256, True, 9000, 0, id="no backlog"),
+        pytest.param(128, 256, True, 9000, 0, id="half of the slot's limit"),
+        pytest.param(144, 256, True, 9000, 144 + 128, id="more than that"),
+        pytest.param(144, 256, True, 2560, 144 + 64, id="less ahead, to cause no warning"),
+        pytest.param(144, 256, True, 1500, 144, id="no free space to be ahead"),
+        pytest.param(KEPT, 16, True, 9000, KEPT, id="the lowest limit"),
+        pytest.param(48, 256, False, 9000, 48 + 128, id="a backlog that is older than the slot"),
+        pytest.param(KEPT, 256, False, 9000, KEPT, id="a small one"),
+        pytest.param(KEPT, 256, False, 600, 0, id="a small one on a nearly full volume"),
     ],
 )
-def test_the_lowest_wal_keep_size(count, waiting, free_mb, segments):
-    assert at_least(count, waiting, DiskSpace(free_mb << 20, 10 << 30), max_wal=32) == segments
+def test_wal_keep_size_retains_only_what_the_slot_cannot(count, limit, is_in_slot, free_mb, segments):
+    assert wal_keep_size(count, limit, DiskSpace(free_mb << 20, 10 << 30), is_in_slot=is_in_slot) == segments
 
 
 @pytest.mark.parametrize(
@@ -79,7 +83,8 @@ def test_the_lowest_wal_keep_size(count, waiting, free_mb, segments):
     [
         pytest.param(KEPT, 300, 20000, KEPT, "", (Retention.KEEP, 320), id="enough space"),
         pytest.param(KEPT, 8, 100, KEPT, "", (Retention.KEEP, KEPT), id="within the default"),
-        pytest.param(KEPT, 12, 100, 2, "", (Retention.KEEP, KEPT), id="never raised"),
+        pytest.param(KEPT, 12, 100, KEPT, "", (Retention.KEEP, KEPT), id="kept by the default"),
+        pytest.param(KEPT, 12, 100, 2, "", (Retention.GIVE_UP, KEPT), id="kept only by the slot"),
         pytest.param(1024, 300, 5900, KEPT, "", (Retention.LOWER, 320), id="once larger"),
         pytest.param(320, 300, 5900, KEPT, "", (Retention.GIVE_UP, KEPT), id="nearly full"),
         pytest.param(320, 300, 5900, 301, "", (Retention.KEEP, KEPT), id="kept anyway"),

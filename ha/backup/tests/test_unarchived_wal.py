@@ -1,4 +1,4 @@
-"""How much unarchived WAL the archiver keeps with wal_keep_size, and when it gives that up."""
+"""How much unarchived WAL the archiver keeps with wal_keep_size while it has no slot, and when it gives that up."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_every_instance_keeps_exactly_the_unarchived_wal(primary: Primary) -> No
     primary.archiving.run_once()
     assert primary.kept == ""
     primary.status = replace(primary.status, received=35 * SEGMENT_BYTES)
-    assert primary.kept == "wal_keep_size = '1792MB'"
+    assert primary.kept == "wal_keep_size = '768MB'"
     primary.answers = {"postgres-2": replace(leader, archived=Segment(34, 2).name)}
     primary.archiving.run_once()
     assert primary.kept == ""
@@ -37,7 +37,7 @@ def test_every_instance_keeps_exactly_the_unarchived_wal(primary: Primary) -> No
 
 @pytest.mark.parametrize(
     ("waiting", "free_mb", "kept_mb"),
-    [(1, 900, 32), (2, 900, 256), (8, 900, 256), (2, 90, 32)],
+    [(1, 900, 256), (8, 900, 256), (2, 90, 0)],
 )
 def test_a_small_backlog_raises_a_low_value_unless_the_volume_is_nearly_full(
     primary, waiting, free_mb, kept_mb
@@ -48,7 +48,7 @@ def test_a_small_backlog_raises_a_low_value_unless_the_volume_is_nearly_full(
     primary.archiving.run_once()
     space = {"free_bytes": free_mb << 20, "size_bytes": 1000 << 20}
     primary.status = replace(primary.status, received=(5 + waiting) * SEGMENT_BYTES, **space)
-    assert primary.kept == f"wal_keep_size = '{kept_mb}MB'"
+    assert primary.kept == (f"wal_keep_size = '{kept_mb}MB'" if kept_mb else "")
 
 
 def altered_in_effect(primary: Primary) -> str:
@@ -57,26 +57,26 @@ def altered_in_effect(primary: Primary) -> str:
     return (primary.wal.parent / "postgresql.auto.conf").read_text().splitlines()[-1].split("'")[1]
 
 
-@pytest.mark.parametrize(("own", "in_effect"), [("32MB", "1792MB"), ("256MB", "1792MB"), ("2GB", "2GB")])
+@pytest.mark.parametrize(("own", "in_effect"), [("32MB", "768MB"), ("256MB", "768MB"), ("2GB", "2GB")])
 def test_the_archiver_itself_overrides_alter_system_also_during_a_backlog(primary, own, in_effect):
     set_altered(primary.wal.parent, {"wal_keep_size": own})
     opened(primary)
-    assert altered_in_effect(primary) == own
+    assert altered_in_effect(primary) == ("256MB" if own == "32MB" else own)
     primary.status = replace(primary.status, lsn=26 * SEGMENT_BYTES)
     assert altered_in_effect(primary) == in_effect
     # ALTER SYSTEM removes the override's line too.
     set_altered(primary.wal.parent, {"wal_keep_size": "64MB"})
-    assert altered_in_effect(primary) == "1792MB"
+    assert altered_in_effect(primary) == "768MB"
     assert primary.altered.values == {"wal_keep_size": "64MB"}
 
 
 def test_the_override_of_alter_system_does_not_wait_for_the_vote_lock(primary):
-    set_altered(primary.wal.parent, {"wal_keep_size": "16MB"})
     opened(primary)
+    set_altered(primary.wal.parent, {"wal_keep_size": "16MB"})
     primary.status = replace(primary.status, lsn=26 * SEGMENT_BYTES)
     with ThreadPoolExecutor() as upload, primary.voter.locked():
         assert upload.submit(altered_in_effect, primary).result(timeout=30) == "16MB"
-    assert altered_in_effect(primary) == "1792MB"
+    assert altered_in_effect(primary) == "768MB"
 
 
 def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary) -> None:
@@ -93,7 +93,7 @@ def test_a_full_volume_drops_unarchived_wal_and_needs_a_backup(primary: Primary)
 
 @pytest.mark.parametrize(
     ("declared", "free_mb_before", "is_dropped"),
-    [("32MB", 900, True), ("256MB", 900, False), pytest.param("32MB", 90, False, id="never raised")],
+    [("32MB", 900, True), ("256MB", 900, False), pytest.param("32MB", 90, True, id="never raised")],
 )
 def test_a_backlog_that_a_low_value_does_not_keep_is_dropped_at_once(
     primary, caplog, declared, free_mb_before, is_dropped
@@ -123,7 +123,7 @@ def test_a_backlog_that_a_high_value_keeps_is_not_dropped(primary, waiting, is_d
 @pytest.mark.parametrize(
     ("free_gb", "size_gb", "present", "kept_mb", "broken"),
     [
-        pytest.param(95, 1000, 1000, 17408, False, id="much space in bytes"),
+        pytest.param(95, 1000, 1000, 16384, False, id="much space in bytes"),
         pytest.param(4.5, 50, 37, 768, False, id="a burst on a nearly full volume"),
         pytest.param(4.5, 50, 200, 256, True, id="a backlog that nears the switchover threshold"),
         pytest.param(1, 50, 17, 256, False, id="no more than PostgreSQL keeps in any case"),
@@ -145,7 +145,7 @@ def test_a_backlog_is_not_dropped_because_it_has_been_larger(primary):
     primary.status = replace(
         primary.status, lsn=406 * SEGMENT_BYTES, free_bytes=20 << 30, size_bytes=100 << 30
     )
-    assert primary.kept == "wal_keep_size = '7936MB'"
+    assert primary.kept == "wal_keep_size = '6912MB'"
     primary.archiving.archived = Segment(585, 2)
     primary.status = replace(primary.status, lsn=606 * SEGMENT_BYTES, free_bytes=5900 << 20)
     assert [primary.kept, primary.kept] == ["wal_keep_size = '768MB'"] * 2
@@ -163,7 +163,7 @@ def test_a_slow_checkpoint_gets_time_to_free_archived_wal(
     primary.status = replace(
         primary.status, lsn=1006 * SEGMENT_BYTES, free_bytes=20 << 30, size_bytes=100 << 30
     )
-    assert primary.kept == "wal_keep_size = '17408MB'"
+    assert primary.kept == "wal_keep_size = '16384MB'"
     primary.archiving.archived = Segment(1000, 2)
     primary.status = replace(primary.status, lsn=1301 * SEGMENT_BYTES, free_bytes=free_mb << 20)
     assert primary.kept == "wal_keep_size = '5120MB'"
@@ -184,7 +184,7 @@ def test_the_wal_of_a_backlog_is_no_longer_kept_once_the_data_is_given_up(primar
     backlog, primary.voter.primary_in_epoch = primary.kept, None
     primary.status = NodeStatus("postgres-1", "stopped")
     primary.archiving.tick()
-    assert primary.kept == backlog == "wal_keep_size = '2816MB'"
+    assert primary.kept == backlog == "wal_keep_size = '1792MB'"
     shutil.rmtree(primary.wal)
     primary.archiving.tick()
     assert primary.kept == ""
@@ -196,9 +196,9 @@ def test_a_restarted_agent_keeps_all_wal_until_it_knows_where_the_archive_ends(p
     primary.status = replace(primary.status, lsn=40 * SEGMENT_BYTES)
     primary.archiving.prepare()
     assert (primary.run / "wal-kept.conf").read_text() == "wal_keep_size = '1024MB'\n"
-    assert primary.kept == "wal_keep_size = '2048MB'"
+    assert primary.kept == "wal_keep_size = '1024MB'"
     primary.status = replace(primary.status, lsn=60 * SEGMENT_BYTES)
-    assert primary.kept == "wal_keep_size = '2304MB'"
+    assert primary.kept == "wal_keep_size = '1280MB'"
     leader = NodeStatus("postgres-2", "primary", primary_in_epoch=Epoch(2), archived=Segment(59, 2).name)
     primary.answers = {"postgres-2": leader}
     primary.archiving.run_once()

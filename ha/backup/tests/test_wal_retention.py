@@ -6,10 +6,9 @@ from pathlib import Path
 import pytest
 
 import ha
-from ha.backup.wal_archiving.archive_position import KEPT, LEAST
+from ha.backup.wal_archiving.archive_position import KEPT
 from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.postgres.config.alter_system import AlterSystem, altered_settings, set_altered
-from ha.postgres.config.wal_keep_size import MAX_WAL
 
 
 class Configuration:
@@ -48,7 +47,7 @@ def test_the_larger_value_applies_during_a_backlog_and_the_users_afterwards(
     files = Configuration(tmp_path, declared, altered)
     assert files.with_backlog(48) == during
     assert altered_settings(tmp_path).get("wal_keep_size") == altered
-    assert files.with_backlog(LEAST) == (declared or altered or "default")
+    assert files.with_backlog(0) == (declared or altered or "default")
 
 
 @pytest.mark.parametrize(
@@ -65,21 +64,6 @@ def test_a_small_backlog_raises_only_a_value_below_the_default(tmp_path, declare
     assert Configuration(tmp_path, declared, altered).with_backlog(KEPT) == during
 
 
-@pytest.mark.parametrize(
-    ("derived", "altered", "declared", "segments"),
-    [(None, None, None, 32), ("2GB", None, None, 128), ("2GB", "64", None, 4), ("2GB", "64", "1GB", 64)],
-)
-def test_max_wal_size_is_read_with_the_precedence_of_its_sources(
-    tmp_path, derived, altered, declared, segments
-):
-    derived, altered, declared = (
-        {"max_wal_size": one} if one else {} for one in (derived, altered, declared)
-    )
-    set_altered(tmp_path, altered)
-    retention = WalRetention(tmp_path, AlterSystem(tmp_path, None), lambda: declared, lambda: derived)
-    assert retention.max_wal_segments == segments
-
-
 def test_a_value_that_is_raised_during_a_backlog_applies_at_once(tmp_path):
     files = Configuration(tmp_path, "32MB", None)
     assert files.with_backlog(48) == "768MB"
@@ -89,7 +73,6 @@ def test_a_value_that_is_raised_during_a_backlog_applies_at_once(tmp_path):
     assert files.with_backlog(48) == "2GB"
 
 
-def test_the_defaults_are_those_of_the_configuration_template():
+def test_the_default_is_that_of_the_configuration_template():
     template = (Path(ha.__file__).parent / "templates" / "kube-flask.conf.j2").read_text()
-    for name, segments in (("wal_keep_size", KEPT), ("max_wal_size", MAX_WAL)):
-        assert f"\n{name} = '{segments * 16}MB'\n" in template
+    assert f"\nwal_keep_size = '{KEPT * 16}MB'\n" in template

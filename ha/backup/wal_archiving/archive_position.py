@@ -7,7 +7,7 @@ archiving continues with the segment in which a later backup begins. The archive
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum, auto
 
 from ha.backup.catalog import Stanza
@@ -20,19 +20,17 @@ __all__ = [
     "KEPT",
     "ArchiveTerm",
     "Retention",
-    "at_least",
     "end_of",
     "histories",
     "kept",
     "must_drop",
     "next_retention",
     "segment_at",
+    "wal_keep_size",
 ]
 
 AHEAD = 8
 """The most segments that PostgreSQL is expected to write before the agent's next poll. They are kept as a margin."""
-LEAST = 2
-"""The segments that PostgreSQL always keeps. At a backup's start, a checkpoint follows a segment switch at once."""
 MIN_FREE_PERCENT = 10
 
 
@@ -107,27 +105,31 @@ def next_retention(
     if (needed := kept(KEPT, waiting)) < now:
         return Retention.LOWER, needed
     # The segment that is being written waits too.
-    if (waiting >= KEPT or now > KEPT) and not is_kept_anyway(waiting + 1):
+    if not is_kept_anyway(waiting + 1):
         return Retention.GIVE_UP, KEPT
     # The user's wal_keep_size applies, and nothing is lost yet.
     return Retention.KEEP, KEPT
 
 
-def at_least(count: int, waiting: int, space: DiskSpace | None, max_wal: int) -> int:
-    """Return the lowest wal_keep_size in segments, given the `count` from `kept`, and max_wal_size in segments.
+def wal_keep_size(count: int, limit: int, space: DiskSpace | None, *, is_in_slot: bool) -> int:
+    """Return the lowest wal_keep_size that keeps `count` segments, or 0 if the archive's slot suffices.
 
-    A checkpoint that is late, immediate or syncing does not reload the configuration (CheckpointWriteDelay), and at its
-    end removes WAL by the old value. So a backlog gets a margin for the WAL of a whole checkpoint, unless that margin
-    could cause a warning about free space.
+    limit: max_slot_wal_keep_size in segments. is_in_slot: whether the slot begins before the first unarchived segment.
+
+    PostgreSQL invalidates a slot at that limit, unless wal_keep_size is higher. A running checkpoint may miss a new
+    value, so it stays half of the limit ahead of the backlog, or less if that could cause a warning about free space.
     """
-    if count > KEPT:
-        margin = 2 * max_wal
-        is_tight = (
-            space is not None and replace(space, free=space.free - margin * SEGMENT_BYTES).needs_warning
-        )
-        return count if is_tight else count + margin
-    # `kept` counts on KEPT segments for a small backlog. With a low wal_keep_size they are extra, and need free space.
-    return KEPT if waiting > 1 and not must_drop(space, 2 * KEPT) else LEAST
+    ahead = limit // 2
+    if is_in_slot and count <= ahead:
+        return 0
+    if count <= KEPT:
+        # With a low wal_keep_size of the user, these segments are extra and need free space.
+        return 0 if must_drop(space, 2 * KEPT) else KEPT
+    while ahead and (
+        space is None or DiskSpace(space.free - ahead * SEGMENT_BYTES, space.size).needs_warning
+    ):
+        ahead //= 2
+    return count + ahead
 
 
 def must_drop(space: DiskSpace | None, count: int) -> bool:

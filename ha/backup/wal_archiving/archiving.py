@@ -25,13 +25,13 @@ from ha.backup.wal_archiving.archive_position import (
     KEPT,
     ArchiveTerm,
     Retention,
-    at_least,
     end_of,
     histories,
     kept,
     must_drop,
     next_retention,
     segment_at,
+    wal_keep_size,
 )
 from ha.backup.wal_archiving.lineage_choice import LineageChoice
 from ha.backup.wal_archiving.parallel_push import WINDOW, in_order, unbroken_end
@@ -43,6 +43,7 @@ from ha.postgres.limits.disk_space import disk_space_of
 from ha.postgres.monitoring.status import Answers, NodeStatus, primary_of
 from ha.postgres.server import Server
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
+from ha.postgres.slots.archive_slot import ArchiveSlot
 from ha.postgres.wal.timeline_files import ancestors_of
 from ha.postgres.wal.wal_end import segments
 from ha.postgres.wal.wal_names import (
@@ -159,6 +160,7 @@ class Archiving:
         self._seen, self._kept = 0, KEPT
         self._oldest = 0
         """The oldest segment in pg_wal when the agent started. It may be unarchived."""
+        self._slot = ArchiveSlot(settings, server)
         self._keeping = threading.Lock()
         self._freeing_until = 0.0
         self._calm_at, self._restart = 0.0, False
@@ -179,7 +181,7 @@ class Archiving:
         # On a nearly full volume, PostgreSQL may need the space of its old WAL in order to start.
         if must_drop(space, self._kept):
             self._oldest, self._kept = 0, KEPT
-        self._retention.keep(at_least(self._kept, waiting, space, max_wal=0))
+        self._retention.keep(wal_keep_size(self._kept, 0, space, is_in_slot=False))
 
     def begin_again(self, conflict: str = "") -> None:
         """Choose the lineage again, as a new primary does. With a conflict, a new lineage begins."""
@@ -310,7 +312,8 @@ class Archiving:
             # The data was given up for a restore or a standby site's copy, which has another archive.
             self.archived, self._oldest, self._seen = None, 0, 0
             # The replay of that data reads the same setting, and would keep as much WAL as the last backlog had.
-            self._set_wal_keep_size(KEPT, waiting=0)
+            with self._keeping:
+                self._set_wal_keep_size(KEPT)
 
     def _window(self) -> int:
         """Return how many segments may be uploaded at once. Any voting instance may have to continue the archive."""
@@ -420,46 +423,70 @@ class Archiving:
         status = self._status()
         return segment_of(max(status.lsn, status.received))
 
+    def _first_needed(self) -> int | None:
+        """Return the first segment that the archive still needs, or None while the archive's end is unknown."""
+        present, archived = self._present, self.archived
+        if self.is_lost:
+            # After a gap, the older segments are useless. Keep only those written since a running backup began.
+            return self._backing_up or present
+        return archived.number + 1 if archived else None
+
     def _waiting(self, since: int) -> int:
         """Return how many segments are unarchived. since: the first one, while the archive's end is unknown."""
         present = self._present
-        if self.is_lost:
-            # After a gap, the older segments are useless. Keep only those written since a running backup began.
-            return present - self._backing_up if self._backing_up else 0
-        return max(present - (self.archived.number + 1 if self.archived else since or present), 0)
+        return max(present - (self._first_needed() or since or present), 0)
+
+    @property
+    def _since(self) -> int:
+        """The first segment that may be unarchived, as long as the archive's end is unknown."""
+        return self._oldest or self._slot.first or self._seen
 
     def _keep_wal(self, *, pushing: bool = False) -> None:
-        """Adjust wal_keep_size to the backlog. Standbys do so too, because any of them may become primary.
+        """Retain the unarchived WAL while space lasts. Standbys do so too, because any of them may become primary.
 
         While `pushing`, a segment is being read, and WAL must not be dropped.
         """
-        status = self._status()
-        if status.role not in ("primary", "standby"):
+        # Each running upload calls this from its own thread, and need not wait for another's query.
+        if not self._keeping.acquire(blocking=False):
             return
+        try:
+            status = self._status()
+            if status.role in ("primary", "standby"):
+                self._retain(status, pushing=pushing)
+            elif self._slot.first and not self._slot.exists:
+                # PostgreSQL may remove WAL during its start, before a session can create the slot again.
+                self._slot.first = 0
+                self._set_wal_keep_size(self._kept)
+        finally:
+            self._keeping.release()
+
+    def _retain(self, status: NodeStatus, *, pushing: bool) -> None:
         self._seen = self._seen or self._present
-        waiting = self._waiting(self._oldest or self._seen)
         step, count = next_retention(
             self._kept,
-            waiting,
+            self._waiting(self._since),
             status.disk_space,
             self._retention.is_kept_anyway,
             is_pushing=pushing,
             is_freeing=time.monotonic() < self._freeing_until,
         )
-        match step:
-            case Retention.KEEP:
-                self._set_wal_keep_size(count, waiting)
-            case Retention.LOWER:
-                self._freeing_until = time.monotonic() + FREEING_S
-                self._lower_to(count, waiting)
-            case Retention.GIVE_UP:
-                self._give_up()
+        if step is Retention.GIVE_UP:
+            self._give_up()
+            return
+        # The last archived segment stays too, because a new primary compares it with the archive's.
+        self._slot.advance((self._first_needed() or 1) - 1, self._present)
+        if step is Retention.LOWER:
+            self._freeing_until = time.monotonic() + FREEING_S
+            self._lower_to(count)
+        else:
+            self._set_wal_keep_size(count)
 
-    def _set_wal_keep_size(self, wanted: int, waiting: int) -> None:
-        # Each running upload calls this from its own thread. After a failure, the next poll tries again.
-        with self._keeping, suppress(OSError):
-            max_wal = self._retention.max_wal_segments if wanted > KEPT else 0
-            if self._retention.keep(at_least(wanted, waiting, self._status().disk_space, max_wal)):
+    def _set_wal_keep_size(self, wanted: int) -> None:
+        """Have wal_keep_size retain `wanted` segments, unless the slot does. After a failure, the next poll retries."""
+        is_in_slot = 0 < self._slot.first <= (self._first_needed() or self._since)
+        least = wal_keep_size(wanted, self._slot.limit, self._status().disk_space, is_in_slot=is_in_slot)
+        with suppress(OSError):
+            if self._retention.keep(least):
                 self._server.reload()
             self._kept = wanted
             if self._retention.lacks_override:
@@ -484,12 +511,13 @@ class Archiving:
         if self.term and not self.is_lost:
             log.error("dropping WAL that is not archived: the volume is nearly full")
         self.is_lost, self._backing_up = self.term is not None, 0
-        if self._kept > KEPT:
-            self._lower_to(KEPT, waiting=0)
+        if self._kept > KEPT or self._slot.exists:
+            self._slot.drop()
+            self._lower_to(KEPT)
 
-    def _lower_to(self, count: int, waiting: int) -> None:
-        """Lower wal_keep_size, and have a checkpoint remove the older WAL."""
-        self._set_wal_keep_size(count, waiting)
+    def _lower_to(self, count: int) -> None:
+        """Keep only `count` segments, and have a checkpoint remove the older WAL."""
+        self._set_wal_keep_size(count)
         self._override_alter_system()
         with suppress(psycopg2.Error):
             self._server.query("CHECKPOINT")

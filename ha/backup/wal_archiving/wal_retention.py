@@ -1,4 +1,4 @@
-"""Raise wal_keep_size for a backlog of unarchived WAL, above the values of `postgres.parameters` and ALTER SYSTEM."""
+"""Raise wal_keep_size for unarchived WAL that the slot cannot retain, above `postgres.parameters` and ALTER SYSTEM."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from ha.base.atomic_file import put
 from ha.postgres.config.alter_system import AlterSystem
-from ha.postgres.config.wal_keep_size import for_backlog, max_wal_segments
+from ha.postgres.config.wal_keep_size import for_backlog
 from ha.postgres.wal.wal_names import SEGMENT_BYTES
 
 __all__ = ["WalRetention"]
@@ -17,19 +17,12 @@ FILE = "wal-kept.conf"
 
 
 class WalRetention:
-    """Configures how many segments PostgreSQL keeps.
-
-    `declared` returns the current `postgres.parameters`, and `derived` the parameters that follow from the sizes.
-    """
+    """Configures how many segments PostgreSQL keeps. `declared` returns the current `postgres.parameters`."""
 
     def __init__(
-        self,
-        run: Path,
-        altered: AlterSystem,
-        declared: Callable[[], Mapping[str, str]] = dict,
-        derived: Callable[[], Mapping[str, str]] = dict,
+        self, run: Path, altered: AlterSystem, declared: Callable[[], Mapping[str, str]] = dict
     ) -> None:
-        self._path, self._altered, self._declared, self._derived = run / FILE, altered, declared, derived
+        self._path, self._altered, self._declared = run / FILE, altered, declared
         self._written: str | None = None
 
     def keep(self, count: int) -> bool:
@@ -51,11 +44,6 @@ class WalRetention:
     def is_kept_anyway(self, count: int) -> bool:
         """Return whether the user's wal_keep_size, or the default, keeps `count` segments."""
         return not for_backlog(count * SEGMENT_BYTES, {**self._altered.values, **self._declared()})
-
-    @property
-    def max_wal_segments(self) -> int:
-        """The max_wal_size that is in effect, in segments."""
-        return max_wal_segments({**self._derived(), **self._altered.values, **self._declared()})
 
     @property
     def lacks_override(self) -> bool:

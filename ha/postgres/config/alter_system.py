@@ -189,7 +189,11 @@ def sizes(settings: Settings, floor: Mapping[str, int], wanted: Values) -> dict[
         "max_locks_per_transaction": 64,
         "max_replication_slots": members + 7,
     }
-    return {name: max(value, floor.get(name, 0), _number(wanted, name)) for name, value in least.items()}
+    found = {name: max(value, floor.get(name, 0), _number(wanted, name)) for name, value in least.items()}
+    if settings.backup.on:
+        # The archive's slot comes on top. Otherwise it could take the last one that a promotion needs for a standby.
+        found["max_replication_slots"] += 1
+    return found
 
 
 def wal_level(wanted: Values) -> str:

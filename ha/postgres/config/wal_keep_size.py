@@ -7,27 +7,18 @@ from collections.abc import Mapping
 
 from ha.postgres.wal.wal_names import SEGMENT_BYTES
 
-__all__ = ["KEPT", "for_backlog", "max_wal_segments"]
+__all__ = ["KEPT", "for_backlog"]
 
 KEPT = 16
 """The number of segments that PostgreSQL keeps by default (wal_keep_size in kube-flask.conf)."""
-MAX_WAL = 32
-"""The default max_wal_size in kube-flask.conf, in segments."""
 SIZE = re.compile(r"\s*(\d+\.?\d*)\s*(B|kB|MB|GB|TB)?\s*")
 UNIT_BYTES = {"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
 
 
 def for_backlog(backlog_bytes: int, parameters: Mapping[str, str]) -> dict[str, str]:
     """Return the parameter that overrides the user's `parameters`, or nothing if they keep enough for the backlog."""
-    own_bytes = _bytes(parameters, "wal_keep_size", KEPT)
+    size = SIZE.fullmatch(
+        {name.lower(): value for name, value in parameters.items()}.get("wal_keep_size", "")
+    )
+    own_bytes = float(size[1]) * UNIT_BYTES[size[2] or "MB"] if size else KEPT * SEGMENT_BYTES
     return {"wal_keep_size": f"{backlog_bytes >> 20}MB"} if backlog_bytes > own_bytes else {}
-
-
-def max_wal_segments(parameters: Mapping[str, str]) -> int:
-    """Return the max_wal_size of these parameters, or the default, in segments."""
-    return _bytes(parameters, "max_wal_size", MAX_WAL) // SEGMENT_BYTES
-
-
-def _bytes(parameters: Mapping[str, str], wanted: str, default_segments: int) -> int:
-    size = SIZE.fullmatch({name.lower(): value for name, value in parameters.items()}.get(wanted, ""))
-    return int(float(size[1]) * UNIT_BYTES[size[2] or "MB"]) if size else default_segments * SEGMENT_BYTES

@@ -39,6 +39,7 @@ from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.server import Server
 from ha.postgres.slots.abandoned_slots import slot_warnings
 from ha.postgres.slots.absent_standby import clear_stale_xmins
+from ha.postgres.slots.archive_slot import remove_unwanted_slot
 from ha.postgres.slots.slot_copies import SlotCopies
 from ha.postgres.slots.wal_limit import SlotWalLimit
 from ha.postgres.version import active, libraries
@@ -119,6 +120,7 @@ class LogicalSlots:
         """
         self._write(NO_STANDBY)
         self._wal_limit.begin()
+        remove_unwanted_slot(self._settings)
 
     @property
     def problems(self) -> tuple[str, ...]:

@@ -100,15 +100,6 @@ def _of_features(settings: Settings, values: Mapping[str, str]) -> Iterator[tupl
             "log_destination",
             "can only be stderr, because the pods have no log files and no syslog; remove it",
         )
-    least_mb = derived_parameters.WAL_MB["wal_keep_size"]
-    if (
-        parameters.integer_value(values, "wal_keep_size", least_mb) < least_mb
-        and settings.backup.kind != "none"
-    ):
-        yield (
-            "wal_keep_size",
-            f"is too low to retain all WAL until it is archived; write {least_mb}MB or more",
-        )
     name = "cron.use_background_workers"
     if "pg_cron" in parameters.libraries(values) and values.get(name, "").lower() not in (
         "on",
