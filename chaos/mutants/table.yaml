@@ -173,6 +173,20 @@ archive-refill-off:
   red: restored
   archives: true
 
+archive-slot-off:
+  safety: the replication slot that retains unarchived WAL
+  how: "failpoint archive-slot-off; also a new WAL segment every 10 s, a checkpoint every 30 s and a low wal_keep_size"
+  change: {agents/postgres: {failpoints: {archive-slot-off: true}}}
+  # With these, a checkpoint removes a segment at most about a minute after its first write, unless the slot retains it.
+  beside:
+    agents/postgres: {backup: {lose_at_most_s: 10}}
+    ConfigMap/ha:
+      data:
+        parameters.json: '{"wal_keep_size": "32MB", "checkpoint_timeout": "30s", "checkpoint_completion_target": "0.1"}'
+  experiment: checkpoint-while-archive-stopped
+  red: restored
+  archives: true
+
 archive-holds-stop:
   safety: archiving by the agent, so that a primary's shutdown does not wait for it
   how: "failpoint archive-holds-stop: PostgreSQL archives WAL itself; also a new WAL segment every 10 s"
