@@ -15,6 +15,7 @@ from typing import Any
 from ha.backup.failure import failed
 from ha.backup.identity.copy_or_replacement import Installation, Place, Standing
 from ha.backup.recovery_target import RecoveryPoint, shown
+from ha.backup.repository_config import UNKNOWN, Repository
 from ha.backup.wal_runs import Stretch, runs
 from ha.postgres.wal.wal_names import (
     SEGMENTS_PER_LOG,
@@ -153,22 +154,21 @@ def stanza_of(lineage: str, found: Iterable[Stanza]) -> Stanza:
     return next((one for one in found if one.lineage == lineage), Stanza(lineage))
 
 
-def stanzas(info: str) -> list[Stanza]:
+def stanzas(info: str, repository: Repository = UNKNOWN) -> list[Stanza]:
     """Parse the output of `pgbackrest info --output=json`, the oldest lineage first. Raises ValueError."""
     try:
         # Not strict, because pgBackRest quotes unreadable data with its control characters.
-        return sorted(
-            (_stanza(raw) for raw in json.loads(info, strict=False)), key=lambda stanza: stanza.lineage
-        )
+        found = (_stanza(raw, repository) for raw in json.loads(info, strict=False))
+        return sorted(found, key=lambda stanza: stanza.lineage)
     except (KeyError, TypeError, IndexError) as error:
         raise ValueError(f"the output of pgbackrest info cannot be parsed: {error!r}") from error
 
 
-def _stanza(raw: dict[str, Any]) -> Stanza:
+def _stanza(raw: dict[str, Any], repository: Repository) -> Stanza:
     archives, status = raw["archive"], raw["status"]
     newest = archives[-1] if archives else {}
     # The codes 1 and 2 mean that the stanza is new and has no backup yet.
-    why = "" if status["code"] in (0, 1, 2) else _reason(raw) or str(status["message"])
+    why = "" if status["code"] in (0, 1, 2) else _reason(raw, repository) or str(status["message"])
     last = segment_named(newest.get("max") or "")
     system_id = str(raw["db"][-1]["system-id"]) if raw.get("db") else ""
     backups = tuple(map(_made, raw["backup"]))
@@ -205,10 +205,10 @@ def _made(raw: dict[str, Any]) -> Backup:
     )
 
 
-def _reason(raw: dict[str, Any]) -> str:
+def _reason(raw: dict[str, Any], repository: Repository) -> str:
     """Return the repository's error in one line."""
     messages = [str(each["status"]["message"]) for each in raw.get("repo", ()) if each["status"]["code"]]
-    return failed(OSError(messages[0])) if messages else ""
+    return failed(OSError(messages[0]), repository) if messages else ""
 
 
 def sound(stanza: Stanza, before: Sequence[Ancestor], timeline: int) -> Stanza:

@@ -26,7 +26,14 @@ from ha.backup.catalog import (
 from ha.backup.failure import failed
 from ha.backup.identity.copy_or_replacement import Installation
 from ha.backup.lineage import began
-from ha.backup.repository_config import FOLDER, MOUNTED, configuration, store_keys, with_current_credentials
+from ha.backup.repository_config import (
+    FOLDER,
+    MOUNTED,
+    configuration,
+    repository_of,
+    store_keys,
+    with_current_credentials,
+)
 from ha.backup.s3.volume_space import SPACE_OBJECT, parsed
 from ha.backup.succession import History
 from ha.base.atomic_file import put
@@ -199,7 +206,8 @@ class PgBackRest:
 
     def stanzas(self, timeout_s: float | None = None) -> list[Stanza]:
         """Return the stanzas of all lineages. That takes a few requests for each, and more for years of WAL."""
-        found = stanzas(self._run("--output=json", "info", timeout_s=timeout_s))
+        info = self._run("--output=json", "info", timeout_s=timeout_s)
+        found = stanzas(info, repository_of(self.command()))
         if away := next((each for each in found if each.lineage == AWAY), None):
             raise OSError(away.why)
         return found

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from ha.backup.s3.signature import Keys
 from ha.base.atomic_file import put
@@ -19,8 +20,11 @@ __all__ = [
     "MOUNTED",
     "PASSPHRASE",
     "SAVED_PASSPHRASE",
+    "UNKNOWN",
+    "Repository",
     "configuration",
     "passphrase",
+    "repository_of",
     "repository_path",
     "save_passphrase",
     "store_keys",
@@ -43,7 +47,28 @@ AZURE_KEYS = {"repo1-azure-account": "account", "repo1-azure-key": "key"}
 """pgBackRest's options, each with its key in the Secret of `backup.credentials`."""
 KEY_FILES = {"s3": "access-key-id", "gcs": "key.json", "azure": "key"}
 """For each kind of bucket, the file that shows that this Secret has keys."""
+AZURE, GCS = "blob.core.windows.net", "storage.googleapis.com"
+"""The endpoints that pgBackRest uses by default."""
 CA_OPTIONS = ("repo1-storage-ca-file", "repo1-storage-ca-path")
+
+
+class Repository(NamedTuple):
+    """Where pgBackRest has looked for the backups, for error messages. Without keys, it uses a workload identity."""
+
+    kind: str = ""
+    bucket: str = ""
+    endpoint: str = ""
+    has_keys: bool = True
+
+    def __str__(self) -> str:
+        # `kube-flask deploy` recognizes an error of the repository by the text up to the parenthesis.
+        name = {"volume": "volume", "azure": f"container {self.bucket}"}.get(
+            self.kind, f"bucket {self.bucket}"
+        )
+        return "the backup repository" + (f" ({name} at {self.endpoint})" if self.kind else "")
+
+
+UNKNOWN = Repository()
 
 
 def store_keys(passphrase: str) -> Keys:
@@ -119,10 +144,8 @@ def with_current_credentials(text: str, settings: Settings, mounted: Path) -> st
     """
     if settings.backup.kind not in KEY_FILES:
         return text
-    first, blank, rest = text.partition("\n\n")
-    before = {
-        option: value for option, _, value in (line.partition("=") for line in first.split("\n")[1:] if line)
-    }
+    _, blank, rest = text.partition("\n\n")
+    before = _global_options(text)
     options = {option: value for option, value in before.items() if option not in CA_OPTIONS}
     if (mounted / KEY_FILES[settings.backup.kind]).exists():
         store = _store(settings, "", mounted)
@@ -131,6 +154,31 @@ def with_current_credentials(text: str, settings: Settings, mounted: Path) -> st
             options |= store
     options |= _trusted_cas(settings, mounted)
     return text if options == before else _section("global", options) + (blank and f"\n{rest}")
+
+
+def _global_options(text: str) -> dict[str, str]:
+    lines = text.partition("\n\n")[0].split("\n")[1:]
+    return {option: value for option, _, value in (line.partition("=") for line in lines if line)}
+
+
+def repository_of(command: Sequence[str]) -> Repository:
+    """Return the repository in the configuration file of a pgBackRest command, or UNKNOWN."""
+    try:
+        [config] = (word.removeprefix("--config=") for word in command if word.startswith("--config="))
+        options = _global_options(Path(config).read_text())
+        match options["repo1-type"]:
+            case "gcs":
+                has_keys = options["repo1-gcs-key-type"] == "service"
+                return Repository("gcs", options["repo1-gcs-bucket"], GCS, has_keys)
+            case "azure":
+                endpoint = f"{options['repo1-azure-account']}.{AZURE}"
+                return Repository("azure", options["repo1-azure-container"], endpoint)
+        secret = options.get("repo1-s3-key-secret")
+        kind = "volume" if secret == store_keys(options["repo1-cipher-pass"]).secret else "s3"
+        endpoint = f"{options['repo1-s3-endpoint']}:{options['repo1-storage-port']}".removesuffix(":443")
+        return Repository(kind, options["repo1-s3-bucket"], endpoint, secret is not None)
+    except (OSError, KeyError, ValueError):
+        return UNKNOWN
 
 
 def _section(name: str, options: Mapping[str, str]) -> str:
@@ -153,7 +201,7 @@ def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
             return {
                 "repo1-type": "azure",
                 "repo1-azure-container": backup.bucket,
-                **{option: _needed(mounted, name) for option, name in AZURE_KEYS.items()},
+                **{option: _needed(settings, mounted, name) for option, name in AZURE_KEYS.items()},
             }
     store = {
         "repo1-type": "s3",
@@ -161,18 +209,15 @@ def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
         "repo1-s3-endpoint": backup.host,
         "repo1-storage-port": str(backup.port),
         "repo1-s3-region": backup.region,
-        # Amazon wants the bucket in the host name, and most other S3 servers want it in the path. Amazon's wildcard
-        # certificate does not cover a bucket name with dots.
-        "repo1-s3-uri-style": "host"
-        if backup.host.endswith(".amazonaws.com") and "." not in backup.bucket
-        else "path",
+        # Amazon wants the bucket in the host name, and most other S3 servers want it in the path.
+        "repo1-s3-uri-style": "host" if backup.host.endswith(".amazonaws.com") else "path",
     }
     if backup.kind == "volume":
         keys = store_keys(secret)
         return {**store, "repo1-s3-key": keys.name, "repo1-s3-key-secret": keys.secret}
     if not _value(mounted, "access-key-id"):
         return {**store, "repo1-s3-key-type": "web-id"}
-    return {**store, **{option: _needed(mounted, name) for option, name in S3_KEYS.items()}}
+    return {**store, **{option: _needed(settings, mounted, name) for option, name in S3_KEYS.items()}}
 
 
 def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
@@ -188,7 +233,10 @@ def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
     return {"repo1-storage-ca-file": str(own), "repo1-storage-ca-path": PUBLIC_CAS}
 
 
-def _needed(mounted: Path, name: str) -> str:
+def _needed(settings: Settings, mounted: Path, name: str) -> str:
     if not (value := _value(mounted, name)).strip():
-        raise SettingsError(f"the Secret of backup.credentials needs the key {name}")
+        repository = Repository(settings.backup.kind, settings.backup.bucket, settings.backup.host or AZURE)
+        raise SettingsError(
+            f"{repository} lacks a key: the Secret of backup.credentials needs the key {name}"
+        )
     return value

@@ -59,7 +59,8 @@ class CommandFailed(RuntimeError):
         tail = " | ".join(output.strip().splitlines()[-4:])[-2000:]
         how = "not done in time" if code is None else f"exit code {code}"
         program, *arguments = command[3:] if list(command[:2]) == ["nice", "-n"] else command
-        self.program, self.code, self.output = Path(program).name, code, output
+        self.program, self.arguments = Path(program).name, arguments
+        self.code, self.output = code, output
         super().__init__(f"{self.program} {' '.join(arguments[:2])}: {how}: {tail}")
 
 

@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from ha.backup.failure import failed
+from ha.backup.repository_config import repository_of
 from ha.backup.restore.recovered_server import STOP_S, important
 from ha.base.process import CommandFailed, stop
 from ha.base.settings import Settings
@@ -58,6 +59,7 @@ class Replay(ExitStack):
     ) -> None:
         super().__init__()
         self.timeline, self._data, self._beat = timeline, data, beat
+        self._repository = repository_of(fetch.split())
         self._restored, self._error = settings.run / RESTORED, settings.run / ERROR
         self._restored.unlink(missing_ok=True)
         self.forget_error()
@@ -84,7 +86,9 @@ class Replay(ExitStack):
             output = self._error.read_text(errors="replace")
         except FileNotFoundError:
             return ""
-        return f"WAL cannot be fetched: {failed(OSError(output)) or 'pgBackRest was killed'}"
+        return (
+            f"WAL cannot be fetched: {failed(OSError(output), self._repository) or 'pgBackRest was killed'}"
+        )
 
     def forget_error(self) -> None:
         """Forget a failed fetch."""

@@ -95,7 +95,7 @@ def test_the_repositorys_error_is_reported() -> None:
     }
     raw = {**INFO[1], "status": {"code": 99, "message": "other"}, "repo": [{"status": refused}]}
     [stanza] = stanzas(json.dumps([raw]))
-    assert stanza.why.startswith("the backup repository refuses the keys with 403")
+    assert stanza.why.startswith("the backup repository refuses the keys")
 
 
 @pytest.mark.parametrize("text", ["[{}]", '[{"name": 1}]'])

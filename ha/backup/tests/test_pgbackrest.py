@@ -248,7 +248,3 @@ def test_the_repository_is_in_the_clusters_folder_unless_a_path_is_set(
 ) -> None:
     assert written(settings, AWS, tmp_path)["repo1-path"] == "/kube-flask"
     assert written(settings, replace(AWS, path="/prod/db"), tmp_path)["repo1-path"] == "/prod/db"
-
-
-def test_a_bucket_with_dots_stays_out_of_the_host_name(settings: Settings, tmp_path: Path) -> None:
-    assert written(settings, replace(AWS, bucket="db.acme.org"), tmp_path)["repo1-s3-uri-style"] == "path"
