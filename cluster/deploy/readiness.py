@@ -1,9 +1,11 @@
-"""Waits until an applied installation is rolled out, is healthy and has its databases."""
+"""Waits until an applied installation is rolled out, is healthy, has its databases and makes backups."""
 
 import json
+import time
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 
-from cluster.deploy import objects
+from cluster.deploy import first_backup, objects
 from cluster.deploy.objects import WORKLOADS, Object
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import status
@@ -15,6 +17,7 @@ from synth.settings import Settings
 
 __all__ = ["unfinished", "wait", "wait_until"]
 
+BACKUP = "backup"
 JOB_NAME = "batch.kubernetes.io/job-name"
 POLL_S = 2.0
 DIAGNOSE_S = 30.0
@@ -25,22 +28,122 @@ WAIT_AGAIN = "the manifests are applied, and Kubernetes continues; run the same 
 def wait(
     shell: Shell, installation: Installation, settings: Settings, wanted: Sequence[Object], timeout_s: float
 ) -> str:
-    """Wait until the workloads and Jobs among `wanted` are done, and clients can connect. Raises StepFailed."""
-    kubectl = Kubectl(installation.program, log=shell.note)
-    awaited = [one for one in wanted if one["kind"] in (*WORKLOADS, "Job")]
-    is_standby = False
+    """Wait until the workloads and Jobs among `wanted` are done, clients can connect, and backups have begun.
 
-    def pending() -> str:
-        nonlocal is_standby
-        if is_standby := bool(settings.site.name) and _is_healthy_standby(shell, installation):
+    Raises StepFailed.
+    """
+    rollout, deadline = _Rollout(shell, installation, settings, wanted), time.monotonic() + timeout_s
+    wait_until(shell, installation, rollout.pending, timeout_s)
+    if rollout.start_error:
+        raise first_backup.failure(rollout.start_error)
+    if rollout.is_standby:
+        return "the standby site follows the active one"
+    if settings.backup.kind != "none":
+        _await_first_backup(shell, installation, rollout.report, deadline - time.monotonic())
+    return "the database is ready"
+
+
+@dataclass
+class _Rollout:
+    """Polls an applied installation, and remembers what the last poll has found."""
+
+    shell: Shell
+    installation: Installation
+    settings: Settings
+    wanted: Sequence[Object]
+    is_standby: bool = False
+    report: str = ""
+    """The output of `ha status --json`, once the workloads are rolled out."""
+    start_error: str = ""
+    """Why the backup repository keeps the instances from starting."""
+    _checked_at: float = 0.0
+    _failing_since: float = 0.0
+
+    def __post_init__(self) -> None:
+        self._checked_at = time.monotonic()
+
+    def pending(self) -> str:
+        """Describe what is still awaited; empty if the wait is over. Raises KubectlError."""
+        shell, installation = self.shell, self.installation
+        self.is_standby = bool(self.settings.site.name) and _is_healthy_standby(shell, installation)
+        if self.is_standby:
+            self.start_error = ""
             return ""
-        live = objects.live(kubectl, awaited).values()
+        awaited = [one for one in self.wanted if one["kind"] in (*WORKLOADS, "Job")]
+        live = objects.live(Kubectl(installation.program, log=shell.note), awaited).values()
         has_open_job = any(_job(one) for one in live if one["kind"] == "Job")
-        job_pods = _job_pods(shell, installation) if has_open_job else []
-        return unfinished(live, job_pods) or _unusable(shell, installation, settings)
+        rollouts = unfinished(live, _job_pods(shell, installation) if has_open_job else [])
+        if self._has_given_up(live):
+            return ""
+        if self.start_error:
+            return f"the instances to start: {self.start_error}"
+        return rollouts or self._unusable()
 
-    wait_until(shell, installation, pending, timeout_s)
-    return "the standby site follows the active one" if is_standby else "the database is ready"
+    def _has_given_up(self, live: Iterable[Object]) -> bool:
+        """Update `start_error`, and return whether it has lasted too long to end by itself."""
+        sets = {one["metadata"]["name"]: one["status"] for one in live if one["kind"] == "StatefulSet"}
+        instances, volume = (sets.get(self.installation.named(name)) for name in (STATEFUL_SET, BACKUP))
+        # The pod of a backup volume may be slow to start, like any other.
+        is_volume_starting = volume is not None and not volume.get("readyReplicas")
+        if not instances or instances.get("readyReplicas") or is_volume_starting:
+            self.start_error = ""
+        elif (now := time.monotonic()) - self._checked_at > DIAGNOSE_S:
+            self._failing_since = self._failing_since if self.start_error else now
+            self._checked_at = now
+            self.start_error = first_backup.start_error(_report(self.shell, self.installation))
+            if self.start_error and instances.get("updatedReplicas") != instances.get("replicas"):
+                # Before Kubernetes 1.37, a rollout replaces one pod and awaits it, but that pod needs the others.
+                delete = f"{self.installation.kubectl_command} delete pod {self.installation.selector(STATEFUL_SET)}"
+                self.start_error = (
+                    f"pods with the previous settings report an error; replace them with `{delete}`"
+                )
+            return bool(self.start_error) and now - self._failing_since >= first_backup.PATIENCE_S
+        return False
+
+    def _unusable(self) -> str:
+        """Describe what clients still lack once all pods are ready; empty if nothing. Raises KubectlError."""
+        kubectl = self.installation.kubectl(self.shell, log_output=True)
+        if kubectl.try_run("auth", "can-i", "create", "pods", "--subresource=exec") is None:
+            kubectl.run("get", "--raw=/version")
+            self.shell.announce("note: `ha status` was not checked, for lack of permission to run it")
+            return ""
+        self.report = _report(self.shell, self.installation)
+        # Clients that fill a limit would never end this wait, and this deployment may raise the limit.
+        if (by_clients := status.workload_problems(self.report)) is None:
+            return "`ha status` to report a healthy cluster"
+        for message in by_clients:
+            self.shell.announce(f"warning: {message}")
+        if self.settings.restore.lineage:
+            # A restored cluster may be held read-only at its recovery target, without the databases declared since.
+            return ""
+        psql = *LOCAL_PSQL, "--dbname=postgres", "--command=SELECT datname FROM pg_database"
+        pod = self.installation.named("postgres-0")
+        present = kubectl.try_run("exec", pod, "--container=postgres", "--", *psql)
+        lacking = [name for name in self.settings.databases if name not in (present or "").splitlines()]
+        return f"the database {', '.join(lacking)}" if lacking else ""
+
+
+def _report(shell: Shell, installation: Installation) -> str:
+    kubectl = installation.kubectl(shell, log_output=True)
+    return status.ha_status(kubectl, installation.selector(STATEFUL_SET), "--json")[0]
+
+
+def _await_first_backup(shell: Shell, installation: Installation, report: str, left_s: float) -> None:
+    """Wait until the first backup has begun, unless `report` shows that already. Raises StepFailed if it cannot."""
+    if not (awaited := first_backup.pending(report)):
+        return
+    shell.say(f"waiting for {awaited}")
+    for _ in attempts(min(left_s, first_backup.PATIENCE_S), POLL_S):
+        before, awaited = awaited, first_backup.pending(_report(shell, installation), otherwise=awaited)
+        if not awaited:
+            return
+        if awaited != before:
+            shell.say(f"waiting for {awaited}")
+    if awaited.error:
+        raise first_backup.failure(awaited.error)
+    shell.announce(
+        "note: no backup is confirmed yet, and the primary is still trying: check `kube-flask status` later"
+    )
 
 
 def wait_until(
@@ -112,25 +215,3 @@ def _is_healthy_standby(shell: Shell, installation: Installation) -> bool:
         return False
     instances = installation.selector(STATEFUL_SET)
     return status.is_standby_site(kubectl, instances) and status.ha_status(kubectl, instances)[1]
-
-
-def _unusable(shell: Shell, installation: Installation, settings: Settings) -> str:
-    """Describe what clients still lack once all pods are ready; empty if nothing. Raises KubectlError."""
-    kubectl = installation.kubectl(shell, log_output=True)
-    if kubectl.try_run("auth", "can-i", "create", "pods", "--subresource=exec") is None:
-        kubectl.run("get", "--raw=/version")
-        shell.announce("note: `ha status` was not checked, for lack of permission to run it")
-        return ""
-    output, _ = status.ha_status(kubectl, installation.selector(STATEFUL_SET), "--json")
-    # Clients that fill a limit would never end this wait, and the deployment may be the one that raises the limit.
-    if (by_clients := status.workload_problems(output)) is None:
-        return "`ha status` to report a healthy cluster"
-    for message in by_clients:
-        shell.announce(f"warning: {message}")
-    if settings.restore.lineage:
-        # A restored cluster may be held read-only at its recovery target, without the databases declared since.
-        return ""
-    psql = *LOCAL_PSQL, "--dbname=postgres", "--command=SELECT datname FROM pg_database"
-    present = kubectl.try_run("exec", installation.named("postgres-0"), "--container=postgres", "--", *psql)
-    lacking = [name for name in settings.databases if name not in (present or "").splitlines()]
-    return f"the database {', '.join(lacking)}" if lacking else ""

@@ -1,0 +1,45 @@
+"""`deploy` fails with the repository's error if the first backup cannot begin, and succeeds once that is corrected."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from cluster.settings import Settings
+from e2e.support.kubectl import Kubectl
+from e2e.support.other_deployment import OtherDeployment, uninstall
+
+pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
+
+NAMESPACE = "kube-flask-first-backup"
+VOLUME = "postgres.nodes=1", "backup.kind=volume"
+ABSENT = *VOLUME, f"backup.namespace={NAMESPACE}", "backup.service=absent-backup"
+SOON = ("--timeout=150",)
+
+
+@pytest.fixture
+def other(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[OtherDeployment]:
+    yield OtherDeployment(settings, kubectl, tmp_path, NAMESPACE)
+    uninstall(kubectl, NAMESPACE)
+
+
+def refusal(other: OtherDeployment) -> str:
+    done = other.deploy(*ABSENT, options=SOON)
+    text = " ".join((done.stdout + done.stderr).split())
+    assert done.returncode == 1, text
+    assert f"the backup repository (volume at absent-backup.{NAMESPACE}.svc" in text
+    assert "cannot be reached" in text
+    return text
+
+
+def test_a_first_start_names_the_repository(other: OtherDeployment) -> None:
+    assert "the volumes are empty" in refusal(other)
+
+
+def test_enabling_backups_succeeds_only_once_one_has_begun(other: OtherDeployment) -> None:
+    assert (done := other.deploy("postgres.nodes=1")).returncode == 0, done.stdout
+    assert "the first backup cannot begin" in refusal(other)
+    assert (done := other.deploy(*VOLUME)).returncode == 0, done.stdout
+    [backup] = [node["backup"] for node in other.report()["nodes"]]
+    assert backup["running"] or backup["last"]
+    assert "does not survive this Kubernetes cluster" in other.status().stdout
