@@ -13,7 +13,7 @@ from ha.backup.lineage import began
 from ha.base.settings import Backup
 from ha.net.http import PREFIX
 
-__all__ = ["age", "backup_status", "families", "line", "warnings"]
+__all__ = ["age", "backup_status", "families", "line", "volume_line", "warnings"]
 
 BackupStatus = Mapping[str, Any]
 HOUR_S, DAY_S = 3600, 86400
@@ -54,6 +54,16 @@ def line(nodes: Iterable[Mapping[str, Any]], now: float) -> str | None:
     tested = status["proven"]
     parts += [f"restore tested {age(now - tested)} ago" if tested else "restore not tested yet"]
     return f"backups: {'; '.join(parts)}"
+
+
+def volume_line(settings: Backup) -> str | None:
+    """Return the line of `ha status` about a backup volume. It is no warning, because a volume is the default."""
+    if settings.kind != "volume":
+        return None
+    return (
+        "backups are on a volume, which does not survive this Kubernetes cluster: "
+        "for disaster recovery, use a bucket"
+    )
 
 
 def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -> list[str]:

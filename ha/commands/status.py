@@ -20,6 +20,7 @@ from rich.console import Console
 from rich.table import Table
 
 from ha.backup.report import line as backup_line
+from ha.backup.report import volume_line
 from ha.backup.report import warnings as backup_warnings
 from ha.base.names import installation_options, named
 from ha.base.settings import MAX_VOTERS, NO_BACKUPS, Backup, Member, Settings
@@ -401,7 +402,8 @@ def render(report: Report, cluster: str, console: Console) -> None:
         console.print(_pooler_line(pool), highlight=False, markup=False)
     for image in image_lines([*report.nodes, *report.pools]):
         console.print(image, highlight=False, markup=False, soft_wrap=True)
-    lines = connections_line(report.nodes), backup_line(report.nodes, time.time()), site.line(report.nodes)
+    of_backups = backup_line(report.nodes, time.time()), volume_line(report.backup)
+    lines = connections_line(report.nodes), *of_backups, site.line(report.nodes)
     of_growth = growth.line(growth.reports_of(report.nodes))
     for line in filter(None, (*lines, of_growth, *(node.get("not_backed_up") for node in report.nodes))):
         console.print(line, highlight=False, markup=False)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from io import StringIO
 from typing import Any
 
 import pytest
+from rich.console import Console
 
 from ha.backup.report import age, families, line, warnings
 from ha.base.tests.test_settings import backup_settings
+from ha.commands.status import WIDTH, Report, render
 
 NOW = 100 * 86400
 WELL: dict[str, Any] = {
@@ -145,3 +148,13 @@ def test_the_volume_and_the_window_are_metrics() -> None:
     found = {one.name.removeprefix("kube_flask_"): one.samples[0].value for one in families(status, NOW)}
     assert (found["backup_volume_free_bytes"], found["backup_volume_size_bytes"]) == (3, 8)
     assert (found["recovery_window_seconds"], found["recovery_window_short"]) == (70, 1)
+
+
+@pytest.mark.parametrize("kind", ["volume", "s3", "none"])
+def test_the_status_says_that_a_volume_does_not_survive_its_cluster(kind):
+    report, text = Report((), (), (), backup_settings(kind)), StringIO()
+    render(report, "kube-flask", Console(file=text, width=WIDTH))
+    assert ("does not survive this Kubernetes cluster: for disaster recovery" in text.getvalue()) == (
+        kind == "volume"
+    )
+    assert (report.healthy, report.warnings) == (True, [])
