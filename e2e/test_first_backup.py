@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 NAMESPACE = "kube-flask-first-backup"
 VOLUME = "postgres.nodes=1", "backup.kind=volume"
 ABSENT = *VOLUME, f"backup.namespace={NAMESPACE}", "backup.service=absent-backup"
-SOON = ("--timeout=150",)
+SOON = ("--timeout=180",)
 
 
 @pytest.fixture

@@ -6,14 +6,15 @@ from typing import Any
 
 from cluster.shell import StepFailed
 
-__all__ = ["PATIENCE_S", "Pending", "failure", "pending", "start_error"]
+__all__ = ["PATIENCE_S", "SILENT_S", "Pending", "failure", "pending", "start_error"]
 
 PATIENCE_S = 180.0
-"""How long an error must last to fail `deploy`, and how long `deploy` waits for a repository that reports none.
+"""How long an error must last to fail `deploy`.
 
-A corrected Secret reaches the pods within two minutes, and the agent then retries within one. A server that never
-answers causes an error within two minutes.
+A corrected Secret reaches the pods within two minutes, and the agent then retries within one.
 """
+SILENT_S = 600.0
+"""How long `deploy` waits without an error. pgBackRest tries to connect up to 27 times, for 20 s each."""
 REPOSITORY_ERROR = "the backup repository ("
 """How the agents begin an error of the repository."""
 
@@ -33,12 +34,7 @@ def pending(report: str, otherwise: Pending | None = None) -> Pending | None:
     backup = next((node["backup"] for node in _instances(report) if node.get("backup")), None)
     if backup is None:
         return otherwise
-    if backup["last"] is not None:
-        return None
-    if backup["running"]:
-        # The agent reports the error of the last attempt until this one has succeeded.
-        return Pending() if backup["error"] else None
-    return Pending(backup["error"])
+    return None if backup["last"] is not None or backup["running"] else Pending(backup["error"])
 
 
 def start_error(report: str) -> str:

@@ -133,12 +133,16 @@ def _await_first_backup(shell: Shell, installation: Installation, report: str, l
     if not (awaited := first_backup.pending(report)):
         return
     shell.say(f"waiting for {awaited}")
-    for _ in attempts(min(left_s, first_backup.PATIENCE_S), POLL_S):
+    fine_at = 0.0
+    for elapsed in attempts(min(left_s, first_backup.SILENT_S), POLL_S):
         before, awaited = awaited, first_backup.pending(_report(shell, installation), otherwise=awaited)
         if not awaited:
             return
         if awaited != before:
             shell.say(f"waiting for {awaited}")
+        fine_at = fine_at if awaited.error else elapsed
+        if elapsed - fine_at >= first_backup.PATIENCE_S:
+            break
     if awaited.error:
         raise first_backup.failure(awaited.error)
     shell.announce(

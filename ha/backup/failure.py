@@ -115,6 +115,12 @@ CAUSES: tuple[tuple[str, str, dict[str, str]], ...] = (
         {"s3": "use a name from that certificate in backup.endpoint", "": "add that name to the certificate"},
     ),
     (r"\bHostConnectError\b|unable to (connect to|get address for) '", "cannot be reached", ADDRESS),
+    (r"timeout after \d+ms waiting for (read from|write to) '[^']+:\d+'", "did not answer in time", ADDRESS),
+    (
+        r"\binvalid xml\b|unable to find child",
+        "does not answer like an object store",
+        {"s3": "set backup.endpoint to the server's S3 API", "": "check the proxies on the way to it"},
+    ),
     # Decrypting with a wrong key usually gives bad padding (CryptoError), and otherwise garbage (FormatError).
     (
         r"\b(CryptoError|FormatError)\b",

@@ -41,7 +41,7 @@ FOLDER = "pgbackrest"
 SAVED_PASSPHRASE = "backup-passphrase"
 """The file in the run folder, which is in memory, from which `ha secrets recover` takes the passphrase."""
 SILENT_S = 20
-"""pgBackRest's io-timeout. Each command makes up to four attempts."""
+"""pgBackRest's io-timeout. It retries a request, the TLS handshake and the connection, each at least twice."""
 S3_KEYS = {"repo1-s3-key": "access-key-id", "repo1-s3-key-secret": "secret-access-key"}
 AZURE_KEYS = {"repo1-azure-account": "account", "repo1-azure-key": "key"}
 """pgBackRest's options, each with its key in the Secret of `backup.credentials`."""

@@ -38,7 +38,7 @@ WAITING = report({"role": "down", "note": f"the volumes are empty: {MISSING}"}, 
         (primary(), Pending()),
         (primary(error=MISSING), Pending(MISSING)),
         (primary(running="full"), None),
-        (primary(running="full", error=MISSING), Pending()),
+        (primary(running="full", error=MISSING), None),
         (primary(last=1), None),
         (primary(last=1, error=MISSING), None),
         (report({"role": "primary", "backup": None}), None),
@@ -121,6 +121,11 @@ def test_a_lasting_error_is_shown_at_once_and_then_fails(deploy, timeout_s, ends
 def test_a_status_that_fails_does_not_hide_the_error(deploy):
     with pytest.raises(StepFailed, match="does not exist"):
         deploy.wait(lambda now: primary(error=MISSING) if now < 10 else "`ha status` failed")
+
+
+def test_an_endpoint_that_drops_packets_is_not_taken_for_a_slow_one(deploy):
+    with pytest.raises(StepFailed, match="cannot be reached"):
+        deploy.wait(lambda now: primary(error="cannot be reached" * (now > 550)))
 
 
 def test_an_error_that_ends_does_not_fail(deploy):
