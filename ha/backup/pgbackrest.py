@@ -78,6 +78,8 @@ BACKUP_CPU_SHARE = 0.5
 """The share of the container's cores that a backup may use. The primary serves its clients meanwhile."""
 AWAY = "[invalid]"
 """The stanza name that `pgbackrest info` reports when it cannot reach the repository."""
+NO_INFO = "missing stanza data"
+"""The status that it reports for a folder without the file backup.info."""
 SESSION = {"PGOPTIONS": options(), "TZ": "UTC"}
 """The environment of pgBackRest. The options disable the timeouts set by users, because it awaits a checkpoint.
 
@@ -210,7 +212,12 @@ class PgBackRest:
         found = stanzas(info, repository_of(self.command()))
         if away := next((each for each in found if each.lineage == AWAY), None):
             raise OSError(away.why)
-        return found
+        return [each for each in found if each.why != NO_INFO or self._has_files(each.lineage)]
+
+    def _has_files(self, lineage: str) -> bool:
+        """Return whether a stanza has any file. A bucket with versions may still list the folders of a deleted one."""
+        listings = (self._list(f"{folder}/{lineage}", "--recurse") for folder in ("backup", "archive"))
+        return any("size" in about for listing in listings for about in listing.values())
 
     def stanza(self, lineage: str) -> Stanza:
         """Return the stanza of this lineage, or an empty one where there is none."""
@@ -281,8 +288,8 @@ class PgBackRest:
         """List the stanza's archive, or the folder `within` it, by relative paths."""
         return self._list(_archive(stanza) + within)
 
-    def _list(self, folder: str) -> dict[str, dict[str, float]]:
-        output = self._run("--output=json", "repo-ls", folder, timeout_s=None)
+    def _list(self, folder: str, *options: str) -> dict[str, dict[str, float]]:
+        output = self._run("--output=json", *options, "repo-ls", folder, timeout_s=None)
         listed: dict[str, dict[str, float]] = json.loads(output)
         return listed
 
