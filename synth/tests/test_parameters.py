@@ -211,7 +211,8 @@ def test_a_restart_parameter_restarts_only_postgres_pods() -> None:
 
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_minimum_values_equal_those_that_the_agents_configure(nodes: int) -> None:
-    settings = load(sets=[f"postgres.nodes={nodes}"])
+    # With backups, the agent adds the archive's slot to any value of the user.
+    settings = load(sets=[f"postgres.nodes={nodes}", "backup.kind=none"])
     for name, least in sizes(AgentSettings.parse(ha_json(settings), Secrets(), "postgres-0"), {}, {}).items():
         load(sets=[f"postgres.nodes={nodes}", f"postgres.parameters.{name}={least}"])
         if name not in ("max_prepared_transactions", "max_connections"):

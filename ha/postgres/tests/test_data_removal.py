@@ -29,6 +29,7 @@ NOT_DATA = {
     "backup/s3/s3_server.py": {"self._parts", "self._parts / upload", "upload"},
     "postgres/config/trial_start.py": {"folder"},
     "postgres/data_directory.py": {"slot"},
+    "postgres/slots/archive_slot.py": {"_folder(settings)"},
     "site/retire.py": {"slot"},
     "upgrade/pg_upgrade.py": {"self._work.new / OUTPUT"},
 }
