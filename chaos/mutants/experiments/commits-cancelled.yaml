@@ -1,5 +1,5 @@
 name: commits-cancelled
-promise: "If clients cancel the commits of a primary that no standby hears, each row that they were told about or have read survives."
+promise: "If clients cancel the commits of a primary that no standby hears, each row that was acknowledged or read survives."
 workloads: {direct: 20, pgpool: 20, pooled: 20}
 # Well below the time after which the primary fences itself, so that each workload cancels, reads and retries before it.
 timeout_s: 1
