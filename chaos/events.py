@@ -79,7 +79,7 @@ class Attempt:
     server: str = ""
     found: bool = False
     stored: str = ""
-    """For an acknowledged retry: the value that the server reported as stored, which may be that of an earlier attempt."""
+    """For an acknowledged retry: the value that the server reported as stored, possibly an earlier attempt's."""
 
 
 @dataclass(frozen=True, slots=True)
