@@ -23,6 +23,11 @@ IMAGE = "kube-flask/regression"
 PACK_S = 120
 PROPAGATED_S = 60
 SLOTS_WITH_XMIN = "SELECT count(xmin) FROM pg_replication_slots"
+CHANGE_PLANS = ("hot_standby_feedback", "autovacuum")
+"""The expected plans assume that VACUUM marks new rows all-visible at once, and that tiny tables have no statistics.
+
+With autovacuum on, the agent of a new primary analyzes every table once, at some time in its first ten minutes.
+"""
 EVERYWHERE = {"collate.linux.utf8"}
 """Tests that fail on every port. This one names a locale without its encoding, which the image does not provide."""
 POOLED = {"event_trigger_login"}
@@ -49,20 +54,20 @@ def archive(target: KindTarget, kubectl: Kubectl, settings: Settings) -> bytes:
 
 
 @pytest.fixture(scope="module")
-def _no_feedback(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
-    """Disable hot_standby_feedback. The expected plans assume that VACUUM can mark new rows all-visible at once."""
+def _stable_plans(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+    """Turn off the parameters that make the planner's choices depend on timing."""
     on_primary, reload = partial(psql, kubectl, primary(target).name), "SELECT pg_reload_conf()"
-    on_primary("ALTER SYSTEM SET hot_standby_feedback = off", reload)
+    on_primary(*(f"ALTER SYSTEM SET {name} = off" for name in CHANGE_PLANS), reload)
     try:
         eventually(lambda: on_primary(SLOTS_WITH_XMIN), lambda slots: slots == ["0"], within=PROPAGATED_S)
         yield
     finally:
-        psql(kubectl, primary(target).name, "ALTER SYSTEM RESET hot_standby_feedback", reload)
+        psql(kubectl, primary(target).name, *(f"ALTER SYSTEM RESET {name}" for name in CHANGE_PLANS), reload)
 
 
 @pytest.fixture
 def beside_primary(
-    target: KindTarget, kubectl: Kubectl, settings: Settings, archive: bytes, _no_feedback: None
+    target: KindTarget, kubectl: Kubectl, settings: Settings, archive: bytes, _stable_plans: None
 ) -> Iterator[Runner]:
     enter = [*kubectl.program, "exec", "--stdin", primary(target).name, "--container=postgres", "--"]
     password = target.access.kube.secret("kube-flask")["postgres-password"]
