@@ -11,31 +11,25 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from chaos.targets.health import STATUS
-from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
+from e2e.support.shared_bucket import BUCKET_FOLDER, IN_REPOSITORY, create_credentials, shared_bucket
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
-from ha.backup.repository_config import store_keys
 
 pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.only_on("kind")]
 
 NAMESPACE = "kube-flask-sized"
 INSTANCES = [f"postgres-{ordinal}" for ordinal in range(3)]
 VOLUME = "/var/lib/postgresql"
-BUCKET, PATH, CREDENTIALS = "shared", "prod/db", "bucket-keys"
-BUCKET_FOLDER = f"{VOLUME}/store/{BUCKET}"
-IN_REPOSITORY = "exec", "backup-0", "--"
+PATH = "prod/db"
 EARLY_POINT = "before-the-first-backup"
 SETS = (
     "postgres.resources.memory=1Gi",
     "storage.size=100Gi",
     "postgres.parameters.autovacuum_vacuum_scale_factor=0.1",
-    "backup.kind=s3",
-    f"backup.bucket={BUCKET}",
     f"backup.path={PATH}",
-    f"backup.credentials={CREDENTIALS}",
     "backup.passphrase_secret=bucket-passphrase",
 )
 PARAMETERS = {
@@ -77,36 +71,28 @@ def wait_for_backup_status(other: OtherDeployment, key: str) -> str:
     return str(next(node["name"] for node in nodes if node.get("backup")))
 
 
-def create_credentials(other: OtherDeployment, target: KindTarget, kubectl: Kubectl) -> None:
-    keys = store_keys(target.access.kube.secret("kube-flask-backup")["password"])
-    values = {
-        "access-key-id": keys.name,
-        "secret-access-key": keys.secret,
-        "ca.crt": kubectl(*IN_REPOSITORY, "cat", "/etc/kube-flask/tls/ca.crt"),
-    }
-    literals = (f"--from-literal={key}={value}" for key, value in values.items())
-    other("create", "secret", "generic", CREDENTIALS, *literals)
-    # A change to a pod makes the kubelet update its mounted Secrets now, instead of within a minute.
-    other("annotate", "pods", *INSTANCES, "test/credentials=created")
+@pytest.fixture(scope="module")
+def bucket(kubectl: Kubectl) -> Iterator[tuple[str, ...]]:
+    with shared_bucket(kubectl) as sets:
+        yield sets
 
 
 @pytest.fixture(scope="module")
 def other(
-    target: KindTarget, settings: Settings, kubectl: Kubectl, tmp_path_factory: pytest.TempPathFactory
+    bucket: tuple[str, ...], settings: Settings, kubectl: Kubectl, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[OtherDeployment]:
     """Yield the deployment after its first backup. It gets the bucket's keys only after EARLY_POINT was created."""
-    repository = json.loads(kubectl.get("configmap", "ha")["data"]["ha.json"]).get("backup", {})
-    if repository.get("kind") != "volume":
-        pytest.skip("this cluster has no backup volume; `make up` creates one that has")
     other = OtherDeployment(settings, kubectl, tmp_path_factory.mktemp("sized"), NAMESPACE)
     try:
-        other.apply(*SETS, f"backup.endpoint={repository['host']}:{repository['port']}")
+        other.apply(*SETS, *bucket)
         other(
             "create", "secret", "generic", "bucket-passphrase", "--from-literal=password=chosen by the user"
         )
         primary = wait_for_backup_status(other, "error")
         other.sql(primary, f"SELECT to_json(pg_create_restore_point('{EARLY_POINT}'))")
-        create_credentials(other, target, kubectl)
+        create_credentials(kubectl, other)
+        # A change to a pod makes the kubelet update its mounted Secrets now, instead of within a minute.
+        other("annotate", "pods", *INSTANCES, "test/credentials=created")
         wait_for_backup_status(other, "last")
         eventually(other.status, lambda done: done.returncode == 0, within=DEADLINES.healthy)
         yield other
@@ -115,7 +101,6 @@ def other(
         eventually(
             lambda: other("get", "pods", "--output=name"), lambda pods: not pods, within=DEADLINES.healthy
         )
-        kubectl(*IN_REPOSITORY, "rm", "-rf", BUCKET_FOLDER)
 
 
 def test_every_instance_uses_the_derived_parameters_and_an_explicit_value_wins(

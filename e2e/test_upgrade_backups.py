@@ -4,6 +4,7 @@ import re
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,13 +17,17 @@ from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import IN_FIRST_POD, OtherDeployment, uninstall, wait_deleted
 from e2e.support.release import COMMIT, SIXTH, images_of, load_release, stop_pods
+from e2e.support.shared_bucket import create_credentials, shared_bucket
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
+from ha.postgres.data_directory import ARCHIVE_SLOT
 
 pytestmark = [pytest.mark.full, pytest.mark.upgrade, pytest.mark.only_on("kind")]
 
 NAMESPACE = "upgraded-backups"
-SETS = ("postgres.nodes=1", "databases.shop=", "backup.kind=volume")
+SETS = ("postgres.nodes=1", "databases.shop=")
+VOLUME = "backup.kind=volume"
+SLOTS = "SELECT slot_name FROM pg_replication_slots"
 NOW = """SELECT to_char(clock_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"')"""
 
 
@@ -36,11 +41,36 @@ class Target:
     rows: str
 
 
+@dataclass(frozen=True)
 class Installation:
-    """An installation with one instance and a table of numbers."""
+    """An installation with one instance and a table of numbers, and the release that it begins with."""
 
-    def __init__(self, deployment: OtherDeployment) -> None:
-        self.deployment = deployment
+    deployment: OtherDeployment
+    release: Path
+    release_tags: list[str]
+
+    def install(self, *sets: str) -> None:
+        """Install the release, and create the table."""
+        self.apply_release(*sets)
+        create = partial(self.deployment.as_client, "CREATE TABLE numbers (n int)")
+        eventually(create, "".__eq__, within=DEADLINES.healthy)
+
+    def apply_release(self, *sets: str) -> None:
+        self.deployment.synth(*SETS, *sets, *self.release_tags, root=self.release)
+        assert "release-" in self._roll_out()
+
+    def upgrade(self, *sets: str) -> None:
+        self.deployment.synth(*SETS, *sets)
+        assert "release-" not in self._roll_out()
+
+    def _roll_out(self) -> str:
+        """Apply the manifests, wait until they run, and return the instance's image."""
+        deployment = self.deployment
+        deployment("apply", "--server-side", deployment.files)
+        for name in deployment("get", "statefulsets", "--output=name").split():
+            deployment("rollout", "status", name, f"--timeout={DEADLINES.healthy:.0f}s")
+        deployment.healthy_primary()
+        return deployment("get", "pod/postgres-0", "--output=jsonpath={.spec.containers[*].image}")
 
     def ha(self, *words: str, answer: str = NAMESPACE) -> str:
         """Run `ha`, and answer its question for a confirmation."""
@@ -100,27 +130,58 @@ def _leaves_it_healthy() -> None:
 
 
 @pytest.fixture
+def commit() -> str:
+    return COMMIT
+
+
+@pytest.fixture
 def released(settings: Settings, kubectl: Kubectl, tmp_path: Path, commit: str) -> Iterator[Installation]:
-    """The release of that commit, from its own synth and images."""
+    """An empty namespace, with the sources and images of the release of that commit."""
     release = load_release(Shell(settings.logs / "upgrade.log"), settings, commit)
     tags = [f"images.tag.{name}={one.partition(':')[2]}" for name, one in images_of(release, commit).items()]
-    deployment = OtherDeployment(settings, kubectl, tmp_path, NAMESPACE)
     try:
-        deployment.synth(*SETS, *tags, root=release.root)
-        deployment("apply", "--server-side", deployment.files)
-        yield Installation(deployment)
+        kubectl("create", "namespace", NAMESPACE)
+        yield Installation(OtherDeployment(settings, kubectl, tmp_path, NAMESPACE), release.root, tags)
     finally:
         uninstall(kubectl, NAMESPACE)
         wait_deleted(kubectl, NAMESPACE)
 
 
+def test_a_bucket_keeps_its_passphrase_and_its_backups(released: Installation, kubectl: Kubectl) -> None:
+    with shared_bucket(kubectl) as bucket:
+        create_credentials(kubectl, released.deployment)
+        released.install(*bucket)
+        target = released.back_up(10)
+        with pytest.raises(AssertionError, match=r"(?s)backup\.passphrase_secret.*kube-flask-backup"):
+            released.upgrade(*bucket)
+        released.upgrade(*bucket, "backup.passphrase_secret=kube-flask-backup")
+        assert released.back_up(20).lineage == target.lineage
+        released.restore(target)
+
+
+def test_an_installation_without_backups_gets_them_and_rolls_back(released: Installation) -> None:
+    released.install("backup.kind=none")
+    released.sql("INSERT INTO numbers VALUES (1)")
+    released.upgrade("backup.kind=none")
+    assert released.deployment("get", "statefulsets", "--output=name").split() == [
+        "statefulset.apps/postgres"
+    ]
+
+    released.upgrade(VOLUME)
+    target = released.back_up(10)
+    released.sql("DROP TABLE numbers")
+    released.restore(target)
+    assert (target.rows, released.sql(SLOTS)) == ("{1,10,11}", ARCHIVE_SLOT)
+
+    released.apply_release(VOLUME)
+    eventually(lambda: released.sql(SLOTS), "".__eq__, within=DEADLINES.healthy)
+    assert released.back_up(20).rows == "{1,10,11,20,21}"
+
+
 @pytest.mark.parametrize("commit", [COMMIT, SIXTH], ids=["latest", "sixth"])
 def test_every_backup_of_the_release_restores_after_the_upgrade(released: Installation, commit: str) -> None:
     deployment = released.deployment
-    released.settled()
-    eventually(
-        lambda: deployment.as_client("CREATE TABLE numbers (n int)"), "".__eq__, within=DEADLINES.healthy
-    )
+    released.install(VOLUME)
     # The restore point has several later backups, and the second lineage begins with the release's own restore.
     targets = [released.back_up(10, "--full", point="first"), released.back_up(20)]
     deployment("delete", "pod/postgres-0")
@@ -131,12 +192,7 @@ def test_every_backup_of_the_release_restores_after_the_upgrade(released: Instal
 
     if commit != COMMIT:
         stop_pods(deployment)
-    deployment.apply(*SETS)
-    for name in ("statefulset/backup", "statefulset/postgres"):
-        deployment("rollout", "status", name, f"--timeout={DEADLINES.healthy:.0f}s")
-    assert "release-" not in deployment(
-        "get", "pod/postgres-0", "--output=jsonpath={.spec.containers[*].image}"
-    )
+    released.upgrade(VOLUME)
     targets.append(released.back_up(60))
     # The upgraded agent continues the lineage, and bases its incremental backup on the release's full one.
     old, new = targets[-2:]
