@@ -23,6 +23,7 @@ class Reason(StrEnum):
     DEAD_CLIENT = auto()
     BLOCKS_REPLAY = auto()
     OLD_TRANSACTION = auto()
+    FETCHED_WAL = auto()
     SHUTDOWN = auto()
     STALE_SLOT = auto()
     SILENT_STANDBY = auto()

@@ -18,6 +18,7 @@ import psycopg2.extensions
 from ha.backup.restore.restore_from_backup import Restoring
 from ha.base.poll_interval import Pace
 from ha.base.settings import MAX_VOTERS, Settings
+from ha.base.terminations import Reason
 from ha.base.timeouts import REFUSE_VOTES_S
 from ha.databases.platform_roles import ensure_roles
 from ha.failover.election_timing import is_settling
@@ -33,6 +34,7 @@ from ha.postgres.config.files import Admission
 from ha.postgres.config.settings_parameters import Parameters
 from ha.postgres.config.trial_start import TrialStart
 from ha.postgres.data_directory import Volume, logical_slots
+from ha.postgres.limits.terminate_sessions import terminate_clients
 from ha.postgres.monitoring.disk_activity import WriteRate
 from ha.postgres.monitoring.health import Sampler
 from ha.postgres.monitoring.login_check import LoginCheck
@@ -56,10 +58,6 @@ __all__ = ["ServerControl"]
 log = logging.getLogger("ha.actions")
 REFUSED_S = 3.0
 """If PostgreSQL exits this soon after its start, it has rejected its settings or its data."""
-TERMINATE_CLIENTS = """
-SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-WHERE backend_type = 'client backend' AND client_addr IS NOT NULL AND usename !~ '^(repmgr|monitor)([.]twin)?$'
-"""
 
 
 def _is_lasting(error: psycopg2.Error, session: psycopg2.extensions.connection) -> bool:
@@ -289,8 +287,7 @@ class ServerControl:
     def shut_out_clients(self, epoch: Epoch) -> None:
         """Reject this standby's new clients, and terminate its clients' sessions. Raises psycopg2.Error."""
         self.admission.publish(epoch, is_open=False)
-        with closing(self._server.connect()) as session, session.cursor() as cursor:
-            cursor.execute(TERMINATE_CLIENTS)
+        terminate_clients(self._server, Reason.FETCHED_WAL, "it could read rows that an election removes")
 
     def promote(self, epoch: Epoch) -> None:
         """Promote PostgreSQL. The vote record must already name this instance as the primary of `epoch`.

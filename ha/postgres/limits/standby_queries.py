@@ -27,8 +27,9 @@ import psycopg2.extensions
 
 from ha.base.process import CommandFailed
 from ha.base.settings import Member, Settings
-from ha.base.terminations import Reason, record
+from ha.base.terminations import Reason
 from ha.postgres.config.alter_system import standby_floor
+from ha.postgres.limits.terminate_sessions import terminate_selected
 from ha.postgres.monitoring.health import Sampler
 from ha.postgres.monitoring.status import ConditionTimer, NodeStatus
 from ha.postgres.replication import connect_to
@@ -218,7 +219,9 @@ class StandbyQueries:
                 self._lock_on_primary(self.voter.owner(following), tables or {})
         if now >= self._old_at + OLD_EVERY_S:
             self._old_at = now
-            self._terminate(TERMINATE_OLD, Reason.OLD_TRANSACTION, "it makes the primary keep dead rows")
+            terminate_selected(
+                self.server, TERMINATE_OLD, Reason.OLD_TRANSACTION, "it makes the primary keep dead rows"
+            )
 
     def _release_awaited(self, now: float) -> None:
         """Close this agent's sessions on the primary that block other sessions."""
@@ -243,12 +246,9 @@ class StandbyQueries:
         if obstacle is None or held_up_s < max_block_s(receives=receives, behind=behind):
             return
         # PostgreSQL rechecks the conflict only once a second, so the sessions may be gone already.
-        self._terminate(TERMINATE_BLOCKERS, Reason.BLOCKS_REPLAY, f"replay waits for it ({obstacle})")
-
-    def _terminate(self, statement: str, reason: Reason, why: str) -> None:
-        for pid, role, database, was_signalled in self.server.query(statement):
-            if was_signalled:
-                record(reason, f"pid {pid} of {role!r} in {database!r}", why)
+        terminate_selected(
+            self.server, TERMINATE_BLOCKERS, Reason.BLOCKS_REPLAY, f"replay waits for it ({obstacle})"
+        )
 
     def _lock_on_primary(self, primary: Member, tables: Mapping[str, list[int]]) -> None:
         """Lock on the primary the tables that long transactions read on this standby."""
