@@ -75,8 +75,8 @@ def _isolated(main: Callable[[], Failure | None], logs: Path) -> Failure | None:
 def _prepare(shape: Shape, limit_s: float, template: Path, *, aged: bool) -> None:
     """Install the sites on the oldest major version, and save them once they are healthy and have a backup."""
     own_folder(bucket.STORE)
-    world = World(shape, {}, max(limit_s, 300.0))
-    # No backup may be older than the fabricated history.
+    # No backup may be older than the fabricated history, so an aged installation starts without its repository.
+    world = World(shape, {"backup": {"lineage": "none"}} if aged else {}, max(limit_s, 300.0))
     bucket.change(refused="." if aged else "")
     world.active.start()
     world.insist("the client's table", lambda: world.primary()[0].run("psql", "--command", client.SETUP))

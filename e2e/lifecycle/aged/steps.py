@@ -20,6 +20,7 @@ from e2e.lifecycle.ledger import BACKUPS, ELECTION, PROGRESS, Violation
 from e2e.lifecycle.sequences import Step
 from e2e.lifecycle.steps import BURST, CONFIRMATION, Steps
 from e2e.lifecycle.world import NotYet, World
+from ha.postgres.slots.wal_limit import LIFTED
 
 FILES = "(?:bundle|pg_data)/"
 """The folders of a backup that have the database's files."""
@@ -186,7 +187,8 @@ class AgedSteps(Steps):
             if status["free_bytes"] != free_gib * space.GIB:
                 raise NotYet("the primary has not measured it")
             [(limit,)] = client.query(primary.address, SLOT_LIMIT)
-            if not 0 < limit < status["free_bytes"]:
+            # The limit comes into force only when a slot other than the archive's nears it.
+            if limit != LIFTED and not 0 < limit < status["free_bytes"]:
                 raise NotYet(f"replication slots may keep {limit} bytes of WAL")
 
         world.until("the free space", attempt)
