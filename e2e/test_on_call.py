@@ -13,7 +13,7 @@ import psycopg2
 import pytest
 
 from chaos.targets.kind import KindTarget
-from cluster.oncall import report, superuser
+from cluster.oncall import report, report_contents, superuser
 from cluster.oncall.pods import Pod
 from cluster.oncall.redaction import Redactor
 from cluster.settings import Settings
@@ -117,9 +117,10 @@ def planted(target: KindTarget, kubectl: Kubectl) -> Iterator[set[str]]:
         for statement in (f"ALTER ROLE postgres PASSWORD '{typed}'", f"SELECT 1/0, $x${spelled}$x$"):
             with pytest.raises(psycopg2.Error, match=r"permission denied|division by zero"):
                 query(target, target.access.clients.of(name), "report-test", statement)
-        kubectl("annotate", "pod", name, "--overwrite", f"report-test=postgresql://shop:{typed}@db/shop")
+        annotations = f"report-test=postgresql://shop:{typed}@db/shop", f"report-values={spelled}"
+        kubectl("annotate", "pod", name, "--overwrite", *annotations)
         yield {typed, *values}
-        kubectl("annotate", "pod", name, "report-test-")
+        kubectl("annotate", "pod", name, "report-test-", "report-values-")
     finally:
         kubectl("delete", "secret", "report-test")
 
@@ -142,14 +143,15 @@ def leaked(files: dict[str, str], values: set[str]) -> set[str]:
 def test_a_report_has_no_password_key_or_token(
     target: KindTarget, on_call: OnCall, planted: set[str]
 ) -> None:
-    assert "Logs can contain users' data" in on_call.run("report").stdout
+    assert report.USERS_DATA in on_call.run("report").stdout
     [archive] = on_call.folder.glob("kube-flask-report-*.tar.gz")
     files, name = unpacked(archive), primary(target).name
     assert stat.S_IMODE(archive.stat().st_mode) == 0o600
-    assert "ALTER ROLE postgres PASSWORD [redacted]" in files[f"logs/{name}/postgres.log"]
+    log = files[f"logs/{name}/postgres.log"]
+    assert ("ERROR:  division by zero" in log, "SELECT 1/0" in log) == (True, False)
     assert leaked(files, planted) == set()
     expected = {
-        "README.txt": "Logs can contain users' data",
+        "README.txt": report.USERS_DATA,
         "status/ha-status.txt": "primary",
         "status/decisions.txt": name,
         "objects/pods.yaml": "report-test: postgresql://shop:[redacted]@db/shop",
@@ -166,6 +168,7 @@ def test_the_search_finds_every_value_if_the_redaction_is_off(
     on_call: OnCall, planted: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Redactor, "text", lambda self, text: text)
+    monkeypatch.setattr(report_contents, "without_users_values", lambda log: log)
     assert (
         report.main([*on_call.options, f"--out={on_call.folder / 'plain.tar.gz'}"], "kube-flask report") == 0
     )

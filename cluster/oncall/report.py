@@ -33,7 +33,7 @@ DEADLINE_S = 300
 """No further file is begun after this time. Each call to the cluster has its own timeout."""
 PROGRESS_S = 5
 THREADS = 4
-USERS_DATA = "Logs can contain users' data, such as failed statements. Read the files before you share them."
+USERS_DATA = "Statements and their values are left out of the logs. Names of roles and databases stay."
 UNKNOWN_VALUES = (
     "Some Secrets could not be read, so their values are redacted only where they look like a password."
 )
@@ -153,7 +153,7 @@ def _as_text(content: object, path: str, redactor: Redactor) -> str:
     text = redactor.text(content)
     if len(text) > FILE_CHARACTERS:
         text = "[older lines were left out]\n" + text[-FILE_CHARACTERS:].partition("\n")[2]
-    # A failed statement in a log can contain escape sequences, which `cat` would send to the reader's terminal.
+    # An application's name in a log can contain escape sequences, which `cat` would send to the reader's terminal.
     lines = (
         line if line.isprintable() else "\t".join(map(printable, line.split("\t")))
         for line in text.split("\n")

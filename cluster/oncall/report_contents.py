@@ -1,4 +1,4 @@
-"""What `kube-flask report` collects: one function for each file of the archive. Nothing here is redacted yet."""
+"""What `kube-flask report` collects: one function for each file of the archive. Secrets are redacted only later."""
 
 import json
 import platform
@@ -12,6 +12,7 @@ from typing import Any
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.oncall.command_line import Invocation
 from cluster.oncall.instances import Instance, role_of
+from cluster.oncall.log_values import without_users_values
 from cluster.oncall.pods import Pod
 from cluster.operations import status
 from cluster.shell import StepFailed
@@ -155,7 +156,7 @@ def _logs(kubectl: Kubectl, item: Mapping[str, Any]) -> Iterator[Part]:
 def _log(kubectl: Kubectl, pod: str, container: str, *options: str) -> str:
     bounds = f"--tail={LOG_LINES}", f"--limit-bytes={DOWNLOAD_BYTES}"
     text = kubectl.run("logs", pod, f"--container={container}", *bounds, *options)
-    if len(text.encode()) < DOWNLOAD_BYTES:
-        return text
-    # The last line is incomplete, and the part of a password in it would not be recognized.
-    return text.rpartition("\n")[0] + "\n[the newer lines are missing, because the log is too large]\n"
+    if len(text.encode()) >= DOWNLOAD_BYTES:
+        # The last line is incomplete, and the part of a password in it would not be recognized.
+        text = text.rpartition("\n")[0] + "\n[the newer lines are missing, because the log is too large]\n"
+    return without_users_values(text)

@@ -1,0 +1,83 @@
+"""A real server's log loses every value of a user, and keeps what a bug report needs."""
+
+from contextlib import closing, suppress
+from io import StringIO
+
+import psycopg2
+import pytest
+
+from cluster.oncall.log_values import without_users_values
+from ha.tests.local_postgres import local_postgres
+
+VALUES = ("Alice", "4111111111111111")
+STATEMENTS = (
+    "CREATE TEMP TABLE cards (holder text PRIMARY KEY CHECK (holder <> 'Alice B'), number int)",
+    "INSERT INTO cards VALUES ('Alice'), ('Alice')",
+    "INSERT INTO cards VALUES ('Alice B')",
+    "SELECT 'Alice'::int",
+    "SELECT '4111111111111111'::int",
+    "SELECT Alice",
+    "SELECT 1 / 0,\n'x\nAlice\n\nLOG:  Alice'",
+    "DO $$BEGIN RAISE 'no credit for Alice' USING HINT = 'call Alice'; END$$",
+    "DO $$BEGIN RAISE WARNING 'Alice is late'; END$$",
+    "DO $$BEGIN EXECUTE 'Alice'; END$$",
+)
+
+
+@pytest.mark.parametrize("prefix", ["%m [%p] %q%u@%d %a ", "%t "], ids=["default", "own"])
+def test_no_value_is_left_in_a_real_log(new_database, prefix):
+    with local_postgres(new_database, f"log_line_prefix={prefix}") as server:
+        server.query("CREATE ROLE shop LOGIN PASSWORD 'pw'")
+        with pytest.raises(psycopg2.OperationalError):
+            server.log_in("shop", "pw", "missing")
+        with closing(server.log_in("shop", "pw", "postgres")) as session:
+            session.autocommit = True
+            for statement in STATEMENTS:
+                with suppress(psycopg2.Error):
+                    session.cursor().execute(statement)
+            with pytest.raises(psycopg2.DataError):
+                session.cursor().copy_expert("COPY cards FROM STDIN", StringIO("Alice\t4111111111111111\n"))
+        log = (server.folder / "log").read_text()
+    shared = without_users_values(log)
+    assert [value for value in VALUES if value in log] == list(VALUES)
+    assert [value for value in VALUES if value.lower() in shared.lower()] == []
+    for kept in (
+        "LOG:  database system is ready to accept connections",
+        'FATAL:  database "missing" does not exist',
+        "ERROR:  duplicate key value violates unique constraint [left out]",
+        "ERROR:  division by zero\n",
+    ):
+        assert kept in shared
+
+
+@pytest.mark.parametrize(
+    ("log", "shared"),
+    [
+        ("\tAlice'\n\tAlice\nrest", "rest"),
+        (
+            "[7] shop@shop a LOG:  duration: 1 ms  statement: SELECT 'Alice'",
+            "[7] shop@shop a LOG:  duration [left out]",
+        ),
+        ("[1] DETAIL:  Failed process was running: SELECT 'Alice'", "[1] DETAIL:  [left out]"),
+        (
+            'pid 9: LOG:  Error from backend: statement: "Alice"',
+            "pid 9: LOG:  Error from backend: statement: [left out]",
+        ),
+    ],
+    ids=["cut", "slow", "crash", "pgpool"],
+)
+def test_other_sources_of_values(log, shared):
+    assert without_users_values(log) == shared
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        "12:00:00 WARNING ha.actions: decision restart: epoch 3 has 5 voting instances\n",
+        '[7] repmgr@[unknown] postgres-1 ERROR:  replication slot "node_2" does not exist',
+        "[8] PANIC:  invalid page 3\n[8] CONTEXT:  WAL redo at 0/3000028 for Heap/INSERT: off: 3",
+    ],
+    ids=["agent", "standby", "replay"],
+)
+def test_the_platforms_own_messages_stay(log):
+    assert without_users_values(log) == log
