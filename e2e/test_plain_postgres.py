@@ -88,6 +88,9 @@ def test_pg_stat_statements_works_after_create_extension(target: KindTarget, kub
     with created(kubectl, instance):
         extension, seen = "CREATE EXTENSION pg_stat_statements", "SELECT count(*) > 0 FROM pg_stat_statements"
         assert psql(kubectl, instance, extension, seen, database=DATABASE) == ["t"]
+        with_password = "BEGIN", "CREATE ROLE tracked PASSWORD 'in clear text'", "ROLLBACK"
+        leaked = "SELECT count(*) FROM pg_stat_statements WHERE query LIKE '%in clear text%'"
+        assert psql(kubectl, instance, *with_password, leaked, database=DATABASE) == ["0"]
 
 
 def test_a_large_parallel_join_has_the_memory_it_needs(target: KindTarget, kubectl: Kubectl) -> None:
