@@ -180,10 +180,9 @@ def _stanza(raw: dict[str, Any], repository: Repository) -> Stanza:
 
 def _owner(notes: Mapping[str, str]) -> Installation | None:
     try:
-        identity, standing, account, cluster, *_ = notes.get(OWNER, "").split(",")
-        return Installation(
-            identity, Place(notes.get(INSTALLATION, ""), account, cluster), Standing(standing)
-        )
+        identity, standing, account, cluster, *more = notes.get(OWNER, "").split(",")
+        place = Place(notes.get(INSTALLATION, ""), account, cluster, *more[:1])
+        return Installation(identity, place, Standing(standing))
     except ValueError:
         return None
 

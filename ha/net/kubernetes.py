@@ -10,6 +10,7 @@ import ssl
 import threading
 import time
 from collections.abc import Mapping
+from contextlib import closing
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,7 @@ PART_OF = "app.kubernetes.io/part-of"
 COPY_OF = "kube-flask/copy-of"
 APIS = {"Job": "apis/batch", "Deployment": "apis/apps"}
 """The path of each kind that is not in the core API group."""
+PRIORITY_LEVEL = "X-Kubernetes-PF-PriorityLevel-UID"
 
 
 class ApiError(OSError):
@@ -54,6 +56,23 @@ class KubernetesApi:
         return (
             0.0 if since is None or "KUBERNETES_SERVICE_HOST" not in os.environ else time.monotonic() - since
         )
+
+    def priority_level_uid(self, within_s: float | None = None) -> str:
+        """Return the UID of the PriorityLevelConfiguration that serves this pod's requests, or "" without one.
+
+        Each cluster generates its own. API Priority and Fairness names it in every response, so this needs no rights.
+        """
+        try:
+            token = (self._account / "token").read_text().strip()
+            with closing(self._connect(within_s)) as connection:
+                connection.request("GET", "/version", headers={"Authorization": f"Bearer {token}"})
+                answer = connection.getresponse()
+        except (OSError, http.client.HTTPException, ValueError) as error:
+            raise ApiError(f"GET /version: the API server does not answer ({error})") from error
+        if answer.status != HTTPStatus.OK:
+            why = f"the API server said {answer.status}"
+            raise ApiError(f"GET /version: {why}", answered=True, status=answer.status)
+        return answer.getheader(PRIORITY_LEVEL, "")
 
     def config_map(self, name: str) -> dict[str, str]:
         """Return the data of a ConfigMap of this namespace."""
@@ -212,14 +231,14 @@ class KubernetesApi:
         answer = connection.getresponse()
         return answer.status, dict(json.loads(answer.read()))
 
-    def _connect(self) -> http.client.HTTPConnection:
+    def _connect(self, within_s: float | None = None) -> http.client.HTTPConnection:
         context = ssl.create_default_context(cafile=str(self._account / "ca.crt"))
         # Python 3.13 also demands an Authority Key Identifier, which some clusters' certificates do not have.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         host, port = os.environ.get("KUBERNETES_SERVICE_HOST"), os.environ.get("KUBERNETES_SERVICE_PORT")
         if not host or not port:
             raise OSError("KUBERNETES_SERVICE_HOST and _PORT are not set")
-        return http.client.HTTPSConnection(host, int(port), timeout=ANSWER_S, context=context)
+        return http.client.HTTPSConnection(host, int(port), timeout=within_s or ANSWER_S, context=context)
 
     def _close(self) -> None:
         if self._connection is not None:

@@ -87,7 +87,8 @@ class Agent:
         instance.control.choose_programs()
         instance.control.parameters.prepare()
         instance.voter.load(empty=instance.volume.empty)
-        instance.installation.load(has_data=not instance.volume.empty or instance.volume.site_copy.exists())
+        has_data = not instance.volume.empty or instance.volume.site_copy.exists()
+        instance.installation.load(has_data=has_data, beat=instance.heartbeat.beat)
         instance.backups.archiving.prepare()
         if self._site:
             self._site.load()

@@ -45,25 +45,32 @@ class Standing(StrEnum):
 
 
 class Place(NamedTuple):
-    """Where an installation runs. `account` and `cluster` are empty if they are unknown.
+    """Where an installation runs. All but `name` are empty if they are unknown.
 
     name: its namespace and StatefulSet. account: a hash of its ServiceAccount's random UID, which a reinstall changes.
-    cluster: a hash of the Kubernetes cluster's CA, which a rotation changes.
+    cluster: a hash of the Kubernetes cluster's CA, which a rotation changes. control_plane: a hash of a UID that the
+    API server has generated, which tells clusters with the same CA apart.
     """
 
     name: str
     account: str = ""
     cluster: str = ""
+    control_plane: str = ""
 
     @property
     def is_known(self) -> bool:
         """Whether anything identifies the Kubernetes cluster."""
         return bool(self.account or self.cluster)
 
-    def is_same(self, other: Place) -> bool:
-        """Return whether both certainly are one place, in which two installations cannot run at the same time."""
-        is_shared = any(mine and mine == theirs for mine, theirs in zip(self[1:], other[1:], strict=True))
-        return self.name == other.name and is_shared
+    def is_same(self, here: Place) -> bool:
+        """Return whether this recorded place certainly is `here`, where two installations cannot run at once.
+
+        For a record without a control plane, the CA alone names the cluster.
+        """
+        has_account = bool(self.account) and self.account == here.account
+        has_ca = bool(self.cluster) and self.cluster == here.cluster
+        is_in_cluster = has_ca and self.control_plane in ("", here.control_plane)
+        return self.name == here.name and (has_account or is_in_cluster)
 
 
 @dataclass(frozen=True)
@@ -103,7 +110,7 @@ class Installation:
     @classmethod
     def from_json(cls, raw: Mapping[str, Any]) -> Installation:
         """Parse an identity, and ignore unknown keys. Raises KeyError, TypeError and ValueError."""
-        place = Place(*(raw["place"][name] for name in Place._fields))
+        place = Place(**{name: raw["place"][name] for name in Place._fields if name in raw["place"]})
         return cls(raw["id"], place, Standing(raw["standing"]), raw["since"], raw["revision"], raw["source"])
 
     def _decided(self, standing: Standing, source: str = "") -> Installation:
@@ -149,6 +156,7 @@ def at_start(
         standing = stored.standing if stored.is_inert else Standing.MOVED
         found = replace(_new(here, now), revision=stored.revision)._decided(standing, stored.place.name)
     else:
+        here = here._replace(control_plane=here.control_plane or stored.place.control_plane)
         found = replace(stored, place=here if here.is_known else stored.place)
     if not purpose or found.standing == purpose:
         return found

@@ -29,7 +29,7 @@ from ha.backup.pgbackrest import PgBackRest
 from ha.backup.succession import History, installation_at, installation_of
 from ha.base.atomic_file import AtomicFile
 from ha.base.settings import Settings
-from ha.net.kubernetes import ACCOUNT
+from ha.net.kubernetes import ACCOUNT, ApiError, KubernetesApi
 from ha.postgres.monitoring.status import Answers
 from ha.postgres.server import NO_JOBS
 
@@ -38,6 +38,8 @@ __all__ = ["FILE", "InstallationState", "place_of"]
 log = logging.getLogger("ha.installation")
 FILE = "installation.json"
 WATCH_S = 60.0
+ASK_S, AWAIT_S = 1.0, 20.0
+"""How long a start waits for the API server: usually, and if only its answer can show that the volume has not moved."""
 UPSTREAM = re.compile(r"^primary_conninfo = 'host=(\S+)", re.MULTILINE)
 
 
@@ -50,6 +52,27 @@ def place_of(settings: Settings, account: Path = ACCOUNT) -> Place:
     with suppress(OSError, ValueError):
         ca = _digest((account / "ca.crt").read_text().strip())
     return Place(installation_of(settings), uid, ca)
+
+
+def _with_control_plane(here: Place, stored: Place, beat: Callable[[], None]) -> Place:
+    """Return the place with its control plane, unless the API server does not answer."""
+    expected = here._replace(control_plane=stored.control_plane)
+    is_needed = stored.is_same(expected) and not stored.is_same(here)
+    deadline = time.monotonic() + AWAIT_S * is_needed
+    while here.is_known:
+        beat()
+        try:
+            uid = KubernetesApi(ACCOUNT).priority_level_uid(None if is_needed else ASK_S)
+        except ApiError as error:
+            if time.monotonic() >= deadline:
+                log.log(
+                    logging.WARNING if is_needed else logging.INFO, "cannot identify the cluster: %s", error
+                )
+                break
+            time.sleep(ASK_S)
+        else:
+            return here._replace(control_plane=uid and _digest(uid))
+    return here
 
 
 def _began_before(lineage: str, at: float) -> bool:
@@ -75,10 +98,10 @@ class InstallationState:
         self.is_running_jobs = False
         """Whether PostgreSQL was last started with subscriptions and pg_cron jobs enabled."""
 
-    def load(self, *, has_data: bool) -> None:
+    def load(self, *, has_data: bool, beat: Callable[[], None] = lambda: None) -> None:
         """Find the identity, once the agent holds the volume's lock."""
-        settings, here = self._settings, place_of(self._settings)
-        stored = self._stored()
+        settings, stored = self._settings, self._stored()
+        here = _with_control_plane(place_of(settings, ACCOUNT), (stored or self.now).place, beat)
         self.now = stored or self.now
         names_lineage = bool(LINEAGE.fullmatch(settings.backup.lineage))
         self.change(

@@ -28,9 +28,10 @@ from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.server import NO_JOBS
 
 ORIGINAL, REPLACEMENT, COPY, UNDECIDED, MOVED = Standing
-HERE = Place("shop/postgres", "account", "cluster")
+HERE = Place("shop/postgres", "account", "cluster", "control plane")
 REINSTALLED, ROTATED = HERE._replace(account="new"), HERE._replace(cluster="new")
-BESIDE, REBUILT = Place("again/postgres", "new", "cluster"), Place("shop/postgres", "new", "new")
+BESIDE, REBUILT = REINSTALLED._replace(name="again/postgres"), REINSTALLED._replace(cluster="new")
+SAME_CA = REINSTALLED._replace(control_plane="new")
 
 
 def start(stored=None, here=HERE, now=100, *, has_data=True, names_lineage=False, purpose=""):
@@ -52,6 +53,10 @@ SOURCE = start(has_data=False)
         (BESIDE, "replacement", False, REPLACEMENT),
         (REBUILT, "", False, MOVED),
         (REBUILT, "copy", False, COPY),
+        (SAME_CA, "", False, MOVED),
+        (HERE._replace(control_plane="new"), "", True, ORIGINAL),
+        (HERE._replace(control_plane=""), "", True, ORIGINAL),
+        (REINSTALLED._replace(control_plane=""), "", False, MOVED),
     ],
 )
 def test_volumes_keep_their_identity_only_in_their_place(here, purpose, keeps_id, standing):
@@ -62,6 +67,13 @@ def test_volumes_keep_their_identity_only_in_their_place(here, purpose, keeps_id
 
 def test_a_rotated_ca_and_a_later_reinstall_are_still_the_same_place():
     assert start(start(SOURCE, ROTATED), REBUILT).id == SOURCE.id
+
+
+@pytest.mark.parametrize("here", [HERE, REINSTALLED])
+def test_an_identity_without_a_control_plane_stays_and_gets_one(here):
+    raw = SOURCE.to_json()
+    del raw["place"]["control_plane"]
+    assert start(Installation.from_json(raw), here) == replace(SOURCE, place=here)
 
 
 def test_a_clone_of_a_copy_is_inert_in_any_cluster():
@@ -90,6 +102,7 @@ def test_a_restore_of_a_named_lineage_is_inert_until_the_setting_is_gone():
         (REINSTALLED, replace(SOURCE, standing=COPY), COPY),
         (BESIDE, SOURCE, UNDECIDED),
         (REBUILT, SOURCE, UNDECIDED),
+        (SAME_CA, SOURCE, UNDECIDED),
         (HERE, Installation(place=Place(HERE.name)), UNDECIDED),
     ],
 )
@@ -154,6 +167,8 @@ def test_a_backup_names_its_owner():
     notes = dict(one.removeprefix("--annotation=").split("=") for one in annotation_options(SOURCE, ()))
     assert _owner(notes) == replace(SOURCE, since=0)
     assert _owner({}) is None
+    notes["kube-flask-owner"] = notes["kube-flask-owner"].rpartition(",")[0]
+    assert _owner(notes).place == HERE._replace(control_plane="")
 
 
 def test_the_place_comes_from_the_service_accounts_files(settings, tmp_path):
@@ -170,7 +185,8 @@ def test_the_place_comes_from_the_service_accounts_files(settings, tmp_path):
 @pytest.fixture
 def agent(settings, monkeypatch):
     def started(here, peers=(), **changes):
-        monkeypatch.setattr(installation_state, "place_of", lambda _: here)
+        monkeypatch.setattr(installation_state, "_with_control_plane", lambda *_: here)
+        monkeypatch.setattr(installation_state, "place_of", lambda *_: here)
         statuses = {
             str(n): NodeStatus("x", "primary", installation=one.status()) for n, one in enumerate(peers)
         }
