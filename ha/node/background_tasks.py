@@ -241,6 +241,7 @@ class BackgroundTasks:
         analyze = TaskThread(PeriodicTask("statistics", 5.0, statistics.run_once), needed=statistics.has_work)
         slots = self._chore("non_members", non_voting.sync, after=started)
         return [
+            PeriodicTask("slot_limit", 5.0, instance.control.logical_slots.limit_wal, after=self._started),
             self._chore("history", self.history.save, after=self._owns_volume, again_s=30.0),
             self._chore("acknowledged", self._note_acknowledged, after=started, again_s=30.0),
             PeriodicTask("upkeep", 1.0, upkeep.run_once, after=started),

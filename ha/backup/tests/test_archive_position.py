@@ -68,6 +68,8 @@ def test_wal_keep_size_covers_the_backlog_and_rarely_changes() -> None:
         pytest.param(144, 256, True, 9000, 144 + 128, id="more than that"),
         pytest.param(144, 256, True, 2560, 144 + 64, id="less ahead, to cause no warning"),
         pytest.param(144, 256, True, 1500, 144, id="no free space to be ahead"),
+        pytest.param(128, 1 << 26, True, 9000, 0, id="a lifted limit"),
+        pytest.param(144, 1 << 26, True, 9000, 144 + 128, id="ready for its return"),
         pytest.param(KEPT, 16, True, 9000, KEPT, id="the lowest limit"),
         pytest.param(48, 256, False, 9000, 48 + 128, id="a backlog that is older than the slot"),
         pytest.param(KEPT, 256, False, 9000, KEPT, id="a small one"),

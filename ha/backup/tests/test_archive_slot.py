@@ -30,7 +30,7 @@ from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.replication import ensure_slots
 from ha.postgres.server import Server
-from ha.postgres.slots import archive_slot
+from ha.postgres.slots import archive_slot, wal_limit
 from ha.postgres.slots.abandoned_slots import slot_warnings
 from ha.postgres.wal.wal_names import Segment, parse_lsn
 from ha.quorum.record import Epoch
@@ -229,6 +229,57 @@ def test_a_backlog_outlasts_the_limit_of_slots(agent):
     assert agent.slot <= first
     agent.catch_up()
     assert not agent.raised_mb
+
+
+@pytest.fixture
+def follow_limit(agent, monkeypatch):
+    """Let the agent manage max_slot_wal_keep_size, and return a function that polls until it has a value."""
+    monkeypatch.setattr(wal_limit, "allowed", lambda *_: LIMIT * MB)
+    monkeypatch.setattr(wal_limit, "disk_space_of", lambda _: agent.space)
+    with (agent.data / "postgresql.conf").open("a") as file:
+        file.write(f"include_if_exists = '{agent.settings.run / wal_limit.FILE}'\n")
+    limit = wal_limit.SlotWalLimit(agent.settings, agent.server)
+
+    def follow(size):
+        limit.run_once()
+        await_row(
+            agent.postgres, f"SELECT WHERE pg_size_bytes(current_setting('max_slot_wal_keep_size')) = {size}"
+        )
+
+    return follow
+
+
+@pytest.mark.parametrize("is_lifted", [True, False], ids=["lifted", "with a fixed limit"])
+def test_more_than_the_limit_of_slots_during_one_checkpoint_stays(agent, follow_limit, is_lifted):
+    if is_lifted:
+        follow_limit(wal_limit.LIFTED)
+    first = agent.catch_up()
+    agent.write(2)
+    with stalled_checkpoint(agent):
+        agent.write(LIMIT + 8)
+        agent.poll()
+    assert agent.has(first) == is_lifted
+
+
+@pytest.mark.parametrize("has_backlog", [False, True])
+def test_another_slot_still_loses_its_wal_at_the_limit(agent, follow_limit, has_backlog):
+    follow_limit(wal_limit.LIFTED)
+    agent.postgres.query("SELECT pg_create_physical_replication_slot('mine', true)")
+    agent.catch_up()
+    agent.write(LIMIT - 20)
+    agent.catch_up()
+    agent.write(30)
+    first = agent.slot if has_backlog else agent.catch_up()
+    if has_backlog:
+        follow_limit(wal_limit.LIFTED)
+        agent.space = DiskSpace(GB, 10 * GB)
+    follow_limit(LIMIT * MB)
+    agent.checkpoint()
+    assert agent.postgres.query("SELECT slot_name FROM pg_replication_slots WHERE wal_status = 'lost'") == [
+        ("mine",)
+    ]
+    assert agent.has(first)
+    follow_limit(wal_limit.LIFTED)
 
 
 def test_a_backlog_that_is_older_than_the_slot_stays_until_the_archive_reaches_the_slot(agent):

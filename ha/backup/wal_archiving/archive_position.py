@@ -13,6 +13,7 @@ from enum import Enum, auto
 from ha.backup.catalog import Stanza
 from ha.postgres.config.wal_keep_size import KEPT
 from ha.postgres.limits.disk_space import DiskSpace
+from ha.postgres.slots.wal_limit import LIFTED, allowed
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Ancestor, Segment, history_name, segment_of
 from ha.quorum.record import Epoch
 
@@ -119,6 +120,9 @@ def wal_keep_size(count: int, limit: int, space: DiskSpace | None, *, is_in_slot
     PostgreSQL invalidates a slot at that limit, unless wal_keep_size is higher. A running checkpoint may miss a new
     value, so it stays half of the limit ahead of the backlog, or less if that could cause a warning about free space.
     """
+    if limit * SEGMENT_BYTES == LIFTED:
+        # Another slot can bring the limit back at any time.
+        limit = allowed(space.free if space else 0, 0) // SEGMENT_BYTES
     ahead = limit // 2
     if is_in_slot and count <= ahead:
         return 0

@@ -139,12 +139,16 @@ class LogicalSlots:
         if leads is not None and status.role == "primary" and self._is_logical:
             self._update_list(leads, status)
 
+    def limit_wal(self) -> None:
+        """Update max_slot_wal_keep_size. Raises psycopg2.Error and OSError."""
+        if self._sampler.status.role in ("primary", "standby"):
+            self._wal_limit.run_once()
+
     def keep(self) -> None:
         """Run slot maintenance, which may take a minute. Raises psycopg2.Error and OSError."""
         following, status = self._voter.following, self._sampler.status
         if status.role not in ("primary", "standby"):
             return
-        self._wal_limit.run_once()
         self._abandoned = slot_warnings(self._settings.me, self._server)
         if status.role == "primary":
             clear_stale_xmins(self._settings, self._server)

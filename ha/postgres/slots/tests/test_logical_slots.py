@@ -150,7 +150,6 @@ def test_a_standby_maintains_its_slot_copies_and_warns_of_missing_ones(
 ) -> None:
     slots, copies = Slots(settings, wal_level), Copies()
     monkeypatch.setattr(slots, "_copies", copies)
-    monkeypatch.setattr(slots._wal_limit, "run_once", lambda: None)
     monkeypatch.setattr(logical_slots, "slot_warnings", lambda *_: ())
     leading: list[str] = []
     monkeypatch.setattr(logical_slots, "clear_stale_xmins", lambda *_: leading.append("a primary"))

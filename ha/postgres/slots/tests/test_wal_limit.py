@@ -10,7 +10,7 @@ from ha.base.settings import Settings
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.disk_space import DiskSpace
 from ha.postgres.slots import wal_limit
-from ha.postgres.slots.wal_limit import GB, SlotWalLimit, allowed
+from ha.postgres.slots.wal_limit import GB, SlotWalLimit, allowed, is_lifted
 from ha.tests.stand_ins import Postgres
 
 
@@ -29,6 +29,21 @@ from ha.tests.stand_ins import Postgres
 )
 def test_slots_may_use_half_of_the_available_space(room: int, now: int, expected: int) -> None:
     assert allowed(room, now) == expected
+
+
+@pytest.mark.parametrize(
+    ("others_gb", "backlog_gb", "free_gb", "expected"),
+    [
+        pytest.param(0, 0, 9, True, id="no slot is behind"),
+        pytest.param(0, 8, 1, True, id="the archiver alone gives up its backlog"),
+        pytest.param(3, 0, 6, True, id="a consumer is well within the limit"),
+        pytest.param(3.5, 0.1, 5, False, id="a consumer nears the limit"),
+        pytest.param(5, 5, 4, True, id="a standby and the repository are down"),
+        pytest.param(8, 8, 1, False, id="both, on a nearly full volume"),
+    ],
+)
+def test_the_limit_is_in_force_only_for_another_slot(others_gb, backlog_gb, free_gb, expected):
+    assert is_lifted(4 * GB, DiskSpace(free_gb * GB, 10 * GB), others_gb * GB, backlog_gb * GB) is expected
 
 
 def test_retained_wal_counts_as_available_space(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
