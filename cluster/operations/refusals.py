@@ -13,7 +13,8 @@ REMEDIES = {
     r"limits\.cpu|cpu (and memory )?(resource )?(requests and )?limit|maximum cpu": (
         "set resources.cpu_limit under postgres, pgpool and todo"
     ),
-    r"m(ax|in)imum memory|minimum cpu": "adjust `resources` under postgres, pgpool and todo to the LimitRange",
+    r"m(ax|in)imum memory|minimum cpu": "adjust `resources` under postgres, pgpool and todo to the LimitRange; "
+    "with cluster_scoped: false, also patch requests into CronJob/restore-test",
     r"priority ?class": "set pods.priority_class under postgres, pgpool and todo to a permitted class, "
     "and patch it into CronJob/restore-test",
     r"\b(registry|registries|repo|repos)\b": "set images.registry to a permitted registry",

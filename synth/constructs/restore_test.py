@@ -17,6 +17,7 @@ from synth.constructs.pod import CONFIG_DIR, POD_NAME, SECRETS_DIR, container_re
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
 from synth.constructs.stateful_set import volume_claim_spec
 from synth.constructs.tls_volume import tls_mounts, tls_volumes
+from synth.constructs.values import quantity
 from synth.constructs.volumes import (
     INSTANCE_TMP_SIZE,
     config_volume,
@@ -44,6 +45,11 @@ CPU = "100m"
 """The CPU request, which is also the pod's weight on a busy node. On an idle node, it uses more."""
 PRIORITY = -1
 """Below that of a pod without a class. Cluster Autoscaler adds no node for a pod below -10."""
+MEMORY_REQUEST = k8s.EnvVar(
+    name="MEMORY_REQUEST",
+    value_from=k8s.EnvVarSource(resource_field_ref=k8s.ResourceFieldSelector(resource="requests.memory")),
+)
+"""If this is 0, the restored server takes little memory."""
 IGNORE_EVICTIONS = k8s.PodFailurePolicyRule(
     action="Ignore",
     on_pod_conditions=[k8s.PodFailurePolicyOnPodConditionsPattern(type="DisruptionTarget", status="True")],
@@ -73,6 +79,18 @@ def _priority_class(settings: Settings) -> str:
     return ".".join(filter(None, (NAME, settings.namespace, settings.name))) if has_class else ""
 
 
+def _resources(settings: Settings) -> k8s.ResourceRequirements:
+    """Return an instance's memory, which its shared_buffers need, or no requests if the pod has no PriorityClass.
+
+    A pod without requests takes no capacity from another, and is the first that the kubelet evicts.
+    """
+    resources = settings.postgres.resources
+    if settings.cluster_scoped:
+        return container_resources(replace(resources, cpu=min(CPU, resources.cpu, key=cpu_cores)))
+    nothing = {"cpu": quantity("0"), "memory": quantity("0")}
+    return k8s.ResourceRequirements(requests=nothing, limits=container_resources(resources).limits)
+
+
 def add_restore_test(chart: Construct, settings: Settings) -> None:
     """Add the CronJob, if backups are enabled.
 
@@ -80,15 +98,13 @@ def add_restore_test(chart: Construct, settings: Settings) -> None:
     """
     if settings.backup.kind == "none":
         return
-    # The restored server has an instance's shared_buffers, and so needs its memory.
-    resources = settings.postgres.resources
     container = k8s.Container(
         name=NAME,
         image=settings.image("postgres"),
         image_pull_policy=settings.images.pulled,
         command=["ha", "prove"],
-        env=[POD_NAME],
-        resources=container_resources(replace(resources, cpu=min(CPU, resources.cpu, key=cpu_cores))),
+        env=[POD_NAME] if settings.cluster_scoped else [POD_NAME, MEMORY_REQUEST],
+        resources=_resources(settings),
         security_context=CONTAINER_SECURITY_CONTEXT,
         volume_mounts=[
             mount("scratch", DATA),

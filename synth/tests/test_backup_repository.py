@@ -122,9 +122,14 @@ def test_the_restore_test_gives_way_to_every_other_pod(platform: Platform) -> No
     }
 
 
-def test_without_cluster_wide_rights_the_restore_test_has_no_priority() -> None:
+def test_without_cluster_wide_rights_the_restore_test_takes_no_capacity() -> None:
     docs = synthesized("cluster_scoped=false", "postgres.pods.priority_class=databases").docs
     assert "priorityClassName" not in restore_test_pod(docs)
+    [container] = restore_test_pod(docs)["containers"]
+    assert container["resources"]["requests"] == {"cpu": "0", "memory": "0"}
+    assert container["resources"]["limits"]["memory"]
+    request = {"name": "MEMORY_REQUEST", "valueFrom": {"resourceFieldRef": {"resource": "requests.memory"}}}
+    assert request in container["env"]
 
 
 def test_the_restore_test_of_a_large_volume_has_more_time(volume: Docs) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import re
 import signal
 import time
@@ -43,6 +44,8 @@ TOLERANT = {
     **{"autovacuum": "off", "autovacuum_freeze_max_age": "2000000000"},
     "autovacuum_multixact_freeze_max_age": "2000000000",
 }
+UNRESERVED_BUFFERS_MB = 128
+"""The largest shared_buffers in a pod that requests no memory, because its node may have little to spare."""
 MAX_ORIGINS = "4096"
 """Each subscription has a replication origin. The replay must hold them all, and pg_control does not say how many."""
 
@@ -65,6 +68,8 @@ def recovered_server(
     origins = "max_active_replication_origins" if (major_of(data) or 0) >= 18 else "max_replication_slots"
     parameters = {**ALONE, **TOLERANT, origins: MAX_ORIGINS, **recovery}
     parameters["ident_file"] = str(settings.run / "pg_ident.conf")
+    if os.environ.get("MEMORY_REQUEST") == "0":
+        parameters["shared_buffers"] = f"{min(settings.postgres.shared_buffers_mb, UNRESERVED_BUFFERS_MB)}MB"
     with private_server(settings, data, parameters, beat) as server:
         logged_at = time.monotonic()
         while not is_ready(data):

@@ -12,6 +12,7 @@ import pytest
 
 from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.recovery_target import RecoveryPoint
+from ha.backup.restore import recovered_server
 from ha.backup.restore import restore_from_backup as tested
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable, recovery_options
@@ -208,6 +209,22 @@ def test_a_replay_gets_replaced_keys(world, monkeypatch, tmp_path):
     monkeypatch.setattr("ha.backup.restore.restore_from_backup.recovered_server", replay)
     with pytest.raises(OSError, match="repo1-s3-key=new"):
         restoring._finish(Stanza("a"), RecoveryPoint(), "1")
+
+
+@pytest.mark.parametrize(
+    ("request_bytes", "own_mb", "buffers"),
+    [("0", 8192, "128MB"), ("0", 32, "32MB"), ("1024", 8192, None), ("", 8192, None)],
+)
+def test_a_pod_that_requests_no_memory_replays_with_little(
+    settings, monkeypatch, request_bytes, own_mb, buffers
+):
+    monkeypatch.setenv("MEMORY_REQUEST", request_bytes)
+    start = Mock(side_effect=OSError("not started"))
+    monkeypatch.setattr(recovered_server, "private_server", start)
+    settings = replace(settings, postgres=replace(settings.postgres, shared_buffers_mb=own_mb))
+    with pytest.raises(OSError, match="not started"):
+        recovered_server.recovered_server(settings, settings.volume, {}, Mock(), Mock()).__enter__()
+    assert start.call_args.args[2].get("shared_buffers") == buffers
 
 
 def test_the_fallback_goes_on_to_the_backups_whose_wal_was_not_listed_at_first(world, monkeypatch):
