@@ -5,9 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
+from e2e.support.waiting import eventually
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 
@@ -43,3 +45,18 @@ def test_enabling_backups_succeeds_only_once_one_has_begun(other: OtherDeploymen
     [backup] = [node["backup"] for node in other.report()["nodes"]]
     assert backup["running"] or backup["last"]
     assert "does not survive this Kubernetes cluster" in other.status().stdout
+
+
+def test_a_restart_during_an_outage_only_warns_if_backups_exist(other: OtherDeployment) -> None:
+    assert (done := other.deploy(*VOLUME)).returncode == 0, done.stdout
+    eventually(
+        lambda: [node["backup"] for node in other.report()["nodes"]],
+        lambda seen: seen[0] and seen[0]["exists"],
+        within=DEADLINES.healthy,
+    )
+    # A Service that selects no pod refuses connections.
+    outage = "patches.Service/backup={spec: {selector: {outage: lasting}}}"
+    done = other.deploy(*VOLUME, outage, "postgres.pods.annotations.restarted=once")
+    text = " ".join((done.stdout + done.stderr).split())
+    assert done.returncode == 0, text
+    assert "backups exist, but no new ones are made" in text

@@ -6,7 +6,7 @@ from typing import Any
 
 from cluster.shell import StepFailed
 
-__all__ = ["PATIENCE_S", "SILENT_S", "Pending", "failure", "pending", "start_error"]
+__all__ = ["PATIENCE_S", "READ_S", "SILENT_S", "Pending", "failure", "pending", "start_error"]
 
 PATIENCE_S = 180.0
 """How long an error must last to fail `deploy`.
@@ -15,18 +15,25 @@ A corrected Secret reaches the pods within two minutes, and the agent then retri
 """
 SILENT_S = 600.0
 """How long `deploy` waits without an error. pgBackRest tries to connect up to 27 times, for 20 s each."""
+READ_S = 30.0
+"""How long `deploy` waits for a restarted primary to read a repository that has backups, to report an error."""
 REPOSITORY_ERROR = "the backup repository ("
 """How the agents begin an error of the repository."""
 
 
 @dataclass(frozen=True)
 class Pending:
-    """The first backup has not begun. Without an `error`, it is merely slow."""
+    """The first backup has not begun. Without an `error`, it is merely slow.
+
+    is_first: false if backups exist, and the primary merely has not read the repository since its start.
+    """
 
     error: str = ""
+    is_first: bool = True
 
     def __str__(self) -> str:
-        return "the first backup to begin" + (f": {self.error}" if self.error else "")
+        what = "the first backup to begin" if self.is_first else "the primary to read the backup repository"
+        return what + (f": {self.error}" if self.error else "")
 
 
 def pending(report: str, otherwise: Pending | None = None) -> Pending | None:
@@ -34,7 +41,9 @@ def pending(report: str, otherwise: Pending | None = None) -> Pending | None:
     backup = next((node["backup"] for node in _instances(report) if node.get("backup")), None)
     if backup is None:
         return otherwise
-    return None if backup["last"] is not None or backup["running"] else Pending(backup["error"])
+    if backup["last"] is not None or backup["running"]:
+        return None
+    return Pending(backup["error"], is_first=not backup.get("exists"))
 
 
 def start_error(report: str) -> str:

@@ -138,11 +138,17 @@ def _await_first_backup(shell: Shell, installation: Installation, report: str, l
         before, awaited = awaited, first_backup.pending(_report(shell, installation), otherwise=awaited)
         if not awaited:
             return
+        if not awaited.is_first and (awaited.error or elapsed >= first_backup.READ_S):
+            break
         if awaited != before:
             shell.say(f"waiting for {awaited}")
         fine_at = fine_at if awaited.error else elapsed
         if elapsed - fine_at >= first_backup.PATIENCE_S:
             break
+    if not awaited.is_first:
+        why = awaited.error or "the primary has not read the repository yet; check `kube-flask status` later"
+        shell.announce(f"warning: backups exist, but no new ones are made: {why}")
+        return
     if awaited.error:
         raise first_backup.failure(awaited.error)
     shell.announce(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-__all__ = ["APPLIED", "ARCHIVE", "LINEAGES", "OWN_LINEAGE", "RESTORE_TESTS", "TABLES"]
+__all__ = ["APPLIED", "ARCHIVE", "BACKED_UP", "LINEAGES", "OWN_LINEAGE", "RESTORE_TESTS", "TABLES"]
 
 EPOCHS = """
 CREATE SCHEMA IF NOT EXISTS kube_flask;
@@ -34,6 +34,10 @@ RESTORE_TESTS = """
 CREATE TABLE IF NOT EXISTS kube_flask.restore_tests (
     at timestamptz PRIMARY KEY DEFAULT now(), lineage text NOT NULL, behind_s integer, took_s integer)
 """
+BACKED_UP = (
+    "CREATE TABLE IF NOT EXISTS kube_flask.backed_up (lineage text PRIMARY KEY, repository text NOT NULL)"
+)
+"""Where each lineage had backups when the repository was last read, or an empty string if it had none."""
 TABLES = {
     "repmgr.nodes": "CREATE EXTENSION IF NOT EXISTS repmgr",
     "kube_flask.epochs": EPOCHS,
@@ -44,6 +48,7 @@ TABLES = {
     "kube_flask.lineages": ARCHIVE,
     "kube_flask.owners": ARCHIVE,
     "kube_flask.restore_tests": RESTORE_TESTS,
+    "kube_flask.backed_up": BACKED_UP,
 }
 """All of the agents' tables.
 

@@ -37,6 +37,8 @@ WAITING = report({"role": "down", "note": f"the volumes are empty: {MISSING}"}, 
     [
         (primary(), Pending()),
         (primary(error=MISSING), Pending(MISSING)),
+        (primary(error=MISSING, exists=False), Pending(MISSING)),
+        (primary(error=MISSING, exists=True), Pending(MISSING, is_first=False)),
         (primary(running="full"), None),
         (primary(running="full", error=MISSING), None),
         (primary(last=1), None),
@@ -116,6 +118,18 @@ def test_a_lasting_error_is_shown_at_once_and_then_fails(deploy, timeout_s, ends
     assert MISSING in str(failure.value)
     assert deploy.shown == [f"waiting for the first backup to begin: {MISSING}"]
     assert deploy.now == pytest.approx(ends_at, abs=readiness.POLL_S)
+
+
+def test_an_outage_after_a_restart_only_warns_if_backups_exist(deploy):
+    assert deploy.wait(lambda now: primary(error=MISSING * (now > 10), exists=now > 14)) == READY
+    assert deploy.shown[-1] == f"warning: backups exist, but no new ones are made: {MISSING}"
+    assert deploy.now < 20
+
+
+def test_a_silent_repository_that_has_backups_delays_deploy_only_briefly(deploy):
+    assert deploy.wait(lambda _: primary(exists=True)) == READY
+    assert "has not read the repository yet" in deploy.shown[-1]
+    assert deploy.now == first_backup.READ_S
 
 
 def test_a_status_that_fails_does_not_hide_the_error(deploy):

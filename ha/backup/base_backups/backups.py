@@ -16,6 +16,7 @@ import psycopg2
 
 from ha.backup.base_backups.completeness import Completeness, assess, recovery_window
 from ha.backup.base_backups.expiry import Expiry
+from ha.backup.base_backups.known_backups import had_backups, record_backups
 from ha.backup.base_backups.schedule import due, rescheduled
 from ha.backup.catalog import Backup, Stanza, newest_history, sound, stanza_of
 from ha.backup.identity.installation_state import InstallationState
@@ -80,6 +81,8 @@ class Backups:
         self._installation = installation
         self._listing: Completeness | None = None
         """What the repository had at the last read. A backup counts only once a read has shown all of its WAL."""
+        self._had_backups: tuple[ArchiveTerm, str, bool] | None = None
+        """What the database says about a term's lineage, for as long as the repository has not been read."""
         self._index: ArchiveIndex | None = None
         self._read_at = 0.0
         self._expiry = Expiry()
@@ -126,12 +129,12 @@ class Backups:
         archiving, listing = self.archiving, self._current
         if archiving.term is None:
             return None
-        memory, keep_d = self._voter.record, self._schedule.keep_d
+        keep_d, had = self._schedule.keep_d, self._had_backups == (archiving.term, self._lineage, True)
         stanza = listing.stanza if listing else Stanza("")
         newest, full = stanza.newest, stanza.newest_full
         return {
-            # Until the repository has been read, take the lineage from the agent's stored election state.
-            "lineage": archiving.lineage or (memory.lineage if isinstance(memory, Record) else ""),
+            "lineage": self._lineage,
+            "exists": bool(newest) if listing else had,
             "backlog": archiving.backlog,
             "broken": archiving.broken or bool(listing and listing.has_gap),
             "last": newest.ended if newest else None,
@@ -151,6 +154,12 @@ class Backups:
                 dict.fromkeys(filter(None, (archiving.error, self._error, self._expiry.error)))
             ),
         }
+
+    @property
+    def _lineage(self) -> str:
+        """The lineage that is written, or that of the vote record until the repository has been read."""
+        memory = self._voter.record
+        return self.archiving.lineage or (memory.lineage if isinstance(memory, Record) else "")
 
     @property
     def _last_request(self) -> dict[str, Any]:
@@ -201,6 +210,8 @@ class Backups:
             self._failures, self._not_before, self._error = 0, 0.0, ""
             self._index, self._expiry, self._unfinished = None, Expiry(), ""
             self._space, self._space_at, self._failed_increments = None, 0.0, 0
+            if term:
+                self._recall_backups(term)
             return
         self._check_space()
         if time.monotonic() < self._not_before and not self._hurries:
@@ -209,6 +220,7 @@ class Backups:
         self._installation.watch_source(archiving.tool, archiving.lineage, archiving.continues)
         listing = self._current
         if listing is None:
+            self._recall_backups(term)
             listing = self._read(term, archiving.found)
         elif time.monotonic() - self._read_at > READ_EVERY_S or any(map(archiving.has, listing.awaited)):
             listing = self._read(term)
@@ -221,6 +233,13 @@ class Backups:
         else:
             # No backup is due, so an earlier failure came from reading the repository, which has now succeeded.
             self._failures, self._error = 0, ""
+
+    def _recall_backups(self, term: ArchiveTerm) -> None:
+        lineage = self._lineage
+        if self._had_backups is None or self._had_backups[:2] != (term, lineage):
+            # The next poll tries again.
+            with suppress(psycopg2.Error):
+                self._had_backups = term, lineage, had_backups(self._settings, self._server, lineage)
 
     def _next_kind(self, listing: Completeness) -> str | None:
         """Return the type of the backup to make now, or None."""
@@ -293,6 +312,7 @@ class Backups:
             self._outcome = NO_WAL
         self._server.query(RESTORE_TESTS, dbname="repmgr")
         [(self._proven,)] = self._server.query(LAST, dbname="repmgr")
+        record_backups(self._settings, self._server, stanza.lineage, exist=bool(listing.stanza.backups))
         return listing
 
     def _compare_lineages(self, read: Callable[[], list[Stanza]]) -> None:

@@ -550,3 +550,21 @@ def test_two_failed_incremental_backups_in_a_row_are_followed_by_a_full_one(prim
         primary.backups.request("incr")
         primary.backups.tick()
     assert " ".join(tried) == kinds
+
+
+@pytest.mark.parametrize("had", [True, False])
+def test_a_primary_that_cannot_read_the_repository_reports_whether_backups_exist(primary, monkeypatch, had):
+    archiving, asked = primary.backups.archiving, []
+    monkeypatch.setattr(tested, "had_backups", lambda *given: asked.append(given[2]) or had)
+    primary.voter.persist(Record(FOUR, FOUR, leading=FOUR, lineage=LINEAGE))
+    archiving.lineage, archiving.is_open = "", False
+    for _ in range(2):
+        primary.backups.run_once()
+    assert (primary.backups.status["exists"], asked) == (had, [LINEAGE])
+
+
+def test_each_read_of_the_repository_records_whether_it_has_backups(primary, monkeypatch):
+    recorded = []
+    monkeypatch.setattr(tested, "record_backups", lambda *given, exist: recorded.append((given[2], exist)))
+    primary.backups.run_once()
+    assert (recorded[0], recorded[-1]) == ((LINEAGE, False), (LINEAGE, True))

@@ -210,6 +210,7 @@ ROWS = {
     "kube_flask.parameters": "('work_mem', '7MB')",
     "kube_flask.lineages": "('7')",
     "kube_flask.restore_tests": "(now(), '7')",
+    "kube_flask.backed_up": "('7', '')",
 }
 """A row for each of the agents' tables, including the tables that a dump would create if they did not exist yet."""
 MAY = "SELECT has_function_privilege('monitor', 'pg_is_in_recovery()', 'EXECUTE'),"
