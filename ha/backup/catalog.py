@@ -24,6 +24,7 @@ from ha.postgres.wal.wal_names import (
     has_diverged,
     parse_lsn,
     segment_named,
+    segment_of,
 )
 
 __all__ = [
@@ -40,6 +41,7 @@ __all__ = [
     "is_of_other_data",
     "last_commit_in",
     "last_needed",
+    "last_written",
     "newest_history",
     "oldest_start",
     "reachable",
@@ -222,6 +224,15 @@ def sound(stanza: Stanza, before: Sequence[Ancestor], timeline: int) -> Stanza:
         if not has_diverged(before, timeline, backup.timeline, backup.stop)
     )
     return replace(stanza, backups=tuple(kept))
+
+
+def last_written(stanza: Stanza, before: Sequence[Ancestor], timeline: int) -> int:
+    """Return the last segment that a backup or the history of `timeline` shows to have been completed, or -1.
+
+    If the archive ends before it, that end is a gap.
+    """
+    backups = (one.last for one in sound(stanza, before, timeline).backups)
+    return max((*backups, *(segment_of(one.until) - 1 for one in before)), default=-1)
 
 
 @dataclass(frozen=True)

@@ -12,6 +12,7 @@ from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import parse_point
 from ha.backup.restore.clone_from_backup import copy_backup, newest_intact
 from ha.backup.restore.restore_from_backup import Unreachable
+from ha.backup.restore.wal_gaps import WalGaps
 from ha.base.atomic_file import sync_folder
 from ha.base.logs import FailureLog
 from ha.base.process import CommandFailed, back_off_s
@@ -59,12 +60,14 @@ class Progress:
     """How far the copy is. Monotonic times, except for `stored_at`, which is on the repository's clock.
 
     position: the last segment in the copy. end: the newest in the archive, as of `listed_at`. reachable: the last one
-    before a hole. current_at: when the archive last had nothing that the copy lacks.
+    before a hole. current_at: when the archive last had nothing that the copy lacks. damaged: the segment that
+    PostgreSQL has fetched but cannot replay.
     """
 
     position: Segment | None = None
     end: Segment | None = None
     reachable: Segment | None = None
+    damaged: Segment | None = None
     stored_at: float | None = None
     listed_at: float = float("-inf")
     moved_at: float = field(default_factory=time.monotonic)
@@ -208,8 +211,9 @@ class Follower:
         return self._is_takeover and is_stuck and is_usable and is_consistent(self._copy)
 
     def _check_fetches(self, marker: Marker) -> None:
-        """Report a segment that is listed but cannot be fetched. If that lasts, continue from a later backup."""
-        if not (error := self._replay.error() if self._replay else ""):
+        """Report a segment that is listed but is unusable. If that lasts, continue from a later backup."""
+        damage = f"the WAL segment {self.progress.damaged.name} is damaged" if self.progress.damaged else ""
+        if not (error := (self._replay.error() or damage) if self._replay else ""):
             self.error = ""
             return
         failing_s, now = self._note_failure(), time.monotonic()
@@ -275,7 +279,7 @@ class Follower:
         restored = self._restored(self._replay)
         if restored and (progress.position is None or restored > progress.position):
             progress.position, progress.moved_at, self._exits = restored, now, 0
-            self._failing_since = self._stuck_at = None
+            self._failing_since = self._stuck_at = progress.damaged = None
         if progress.is_current:
             progress.current_at = progress.listed_at
             self._failing_since = self._stuck_at = None
@@ -318,6 +322,7 @@ class Follower:
             self._why_replace = "the archive has a gap"
         elif spans:
             progress.reachable = spans[-1].wal[-1]
+            progress.damaged = WalGaps(self._repository, self._stanza).damaged_from(self._last_segment())
         progress.moved_at = time.monotonic()
 
     def _stop_replay(self) -> None:

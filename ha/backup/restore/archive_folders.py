@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
 
-from ha.backup.catalog import Stanza, folders_among, newest_history
+from ha.backup.catalog import Stanza, folders_among, last_written, newest_history
 from ha.backup.pgbackrest import FOLDER_DIGITS, READERS, PgBackRest, Stored
 from ha.backup.wal_archiving.archive_index import own_folders
 from ha.backup.wal_runs import Stretch, stretches
@@ -25,6 +25,7 @@ class ArchiveFolders:
     """The archive as one command sees it. Methods raise CommandFailed, OSError and ValueError.
 
     timeline: that of the newest history file, or 0 without one. before: its ancestors.
+    written: the last segment that is known to have been completed, whether the archive has it or not.
     """
 
     def __init__(self, tool: PgBackRest, stanza: Stanza) -> None:
@@ -32,6 +33,7 @@ class ArchiveFolders:
         names = tool.names(stanza)
         self.timeline = newest_history(names)
         self.before = tool.ancestors(stanza, self.timeline) if self.timeline else ()
+        self.written = last_written(stanza, self.before, self.timeline)
         self._numbers = {name: numbers for name, _, numbers in folders_among(names)}
         self._listed: dict[str, list[Stretch]] = {}
         self._files = lru_cache(READERS)(self._list)

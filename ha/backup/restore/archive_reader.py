@@ -120,8 +120,8 @@ class ArchiveReader(PgBackRest):
         return spans_in(*folders.overview())
 
     def _is_cut(self, folders: ArchiveFolders, stanza: Stanza, span: Span) -> bool:
-        """Return whether the archive goes on after the span, or the span ends with damaged segments."""
-        if stanza.last and span.wal[-1].number < stanza.last.number:
+        """Return whether the WAL goes on after the span, or the span ends with damaged segments."""
+        if stanza.last and span.wal[-1].number < max(stanza.last.number, folders.written):
             return True
         return not all(self.is_intact(file.path) for one in span.wal[-NEXT:] if (file := folders.file(one)))
 

@@ -65,7 +65,8 @@ class WalGaps:
     @cached_property
     def _end(self) -> int:
         last = self._stanza.last
-        return archive_end(last, self._folders.before, self._folders.timeline) if last else -1
+        listed = archive_end(last, self._folders.before, self._folders.timeline) if last else -1
+        return max(listed, self._folders.written)
 
     def after(self, span: Span) -> Gap | None:
         """Return the gap that the listing shows between a span and the end of the archive."""
@@ -75,10 +76,12 @@ class WalGaps:
         return self._gap(number + 1) if number < self._end else None
 
     def short_of_end(self, ended: Ancestor) -> Gap | None:
-        """Return the gap if a replay to `latest` has ended at this position, and the archive goes on."""
+        """Return the gap if a replay to `latest` has ended at this position, and the WAL goes on."""
         last, number = self._stanza.last, segment_of(ended.until)
         # A replay stays on an earlier timeline if the history file of a later one is missing.
-        if last is None or (number > last.number and ended.timeline >= last.timeline):
+        if last is None or (
+            number > max(last.number, self._folders.written) and ended.timeline >= last.timeline
+        ):
             return None
         # The record at which the replay has ended may continue in the next segment.
         gap = self._first_unusable(number, number + 1)
@@ -97,6 +100,10 @@ class WalGaps:
         """Return whether the archive lists the segment, but has other content than was archived."""
         file = self._folders.file(segment)
         return file is not None and not self._tool.is_intact(file.path)
+
+    def damaged_from(self, number: int) -> Segment | None:
+        """Return this segment or the next one if it is damaged. A replay that has fetched this one stops there."""
+        return next((self._listed(one) for one in (number, number + 1) if self._is_damaged(one)), None)
 
     def _is_damaged(self, number: int) -> bool:
         segment = self._listed(number)

@@ -19,11 +19,13 @@ from ha.backup.repository_config import store_keys
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.restore.clone_from_backup import copy_backup
 from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable
+from ha.backup.restore.wal_gaps import WalGaps
 from ha.backup.s3.s3_server import Folder, Handler, S3Error, Server
 from ha.backup.tests.pod_steps import LINEAGE, SETTINGS, TOOL, VOLUME, create, query, start
 from ha.base.process import CommandFailed, run
 from ha.commands.restore import RestoreRefused, find_backups
 from ha.net import certificate_reload
+from ha.site import replay as site_replay
 
 REPOSITORY = Path("/etc/kube-flask/repository")
 
@@ -102,6 +104,18 @@ def _serve(fault):
     return server
 
 
+def _stall_of_site_copy(tool):
+    """Replay as a standby site does until it waits for WAL, and return the damaged segment at which it does."""
+    fetch, stanza = copy_backup(tool, VOLUME, LINEAGE, lambda: None, lambda: None), tool.stanza(LINEAGE)
+    site_replay.PARAMETERS["log_min_messages"] = "log"
+    with site_replay.Replay(SETTINGS, VOLUME.incoming, fetch, 2, lambda: None) as replay:
+        while "waiting for WAL to become available" not in replay._server.log():
+            replay.restored()
+            time.sleep(0.1)
+        damaged = WalGaps(tool, stanza).damaged_from(replay.restored().number)
+    return damaged and damaged.name
+
+
 def attempt(kind, at, fault):
     """Run one kind of restore, and print which backups it has copied, what it has said, and its rows or error."""
     for folder in (VOLUME.pgdata, VOLUME.incoming, "/tmp/store"):
@@ -134,7 +148,9 @@ def attempt(kind, at, fault):
     handler.emit = lambda record: result["said"].append(record.getMessage())
     logging.getLogger("ha.restore").addHandler(handler)
     try:
-        if kind == "clone":
+        if kind == "site":
+            result["damaged"] = _stall_of_site_copy(tool)
+        elif kind == "clone":
             copy_backup(tool, VOLUME, LINEAGE, lambda: None, lambda: None)
         else:
             if kind == "in place":

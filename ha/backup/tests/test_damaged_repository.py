@@ -165,6 +165,33 @@ def test_latest_stays_closed_without_the_history_of_the_last_timeline(repository
     repository.assert_closed_but_restorable(result, [1, 2, 3, 4, 5])
 
 
+@pytest.mark.parametrize(
+    ("row", "has_history"),
+    [pytest.param(5, True, id="a history file shows it"), pytest.param(3, False, id="a backup shows it")],
+)
+def test_latest_stays_closed_if_the_last_segments_are_missing(repository, row, has_history):
+    for file in repository.folder.glob("archive/**/0*-*"):
+        if file.name >= repository.segments[str(row)]:
+            repository.damage(f"archive/**/{file.name}", "missing")
+    if not has_history:
+        repository.damage("archive/**/00000002.history", "missing")
+    result = repository.restore()
+    assert f"{repository.segments[str(row)]} is missing" in result["error"]
+    repository.assert_closed_but_restorable(result, ALL_ROWS[: row - 1])
+
+
+def test_latest_opens_if_the_new_timeline_has_archived_no_segment_yet(repository):
+    repository.damage("archive/**/00000002*-*", "missing")
+    assert repository.restore().get("rows") == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("is_damaged", [True, False])
+def test_a_sites_copy_finds_the_segment_that_it_can_fetch_but_not_replay(repository, is_damaged):
+    if is_damaged:
+        repository.damage_wal(5, "garbled")
+    assert repository.restore(kind="site")["damaged"] == (repository.segments["5"] if is_damaged else None)
+
+
 def test_latest_does_not_fall_back_across_a_gap(repository):
     repository.damage_backup(NEW, "bundle/1", "missing")
     repository.damage_wal(2, "missing")

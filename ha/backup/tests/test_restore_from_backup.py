@@ -10,7 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ha.backup.catalog import Backup, Span, Stanza
+from ha.backup.catalog import Backup, Span, Stanza, last_written
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore import recovered_server
 from ha.backup.restore import restore_from_backup as tested
@@ -259,3 +259,20 @@ def test_the_fallback_goes_on_to_the_backups_whose_wal_was_not_listed_at_first(w
 def test_segments_of_an_abandoned_branch_are_no_gap(last, before, timeline, end):
     forks = [Ancestor(one, number * SEGMENT_BYTES + 100) for one, number in before]
     assert archive_end(last, forks, timeline) == end
+
+
+@pytest.mark.parametrize(
+    ("backup", "forks", "written"),
+    [
+        pytest.param(None, (), -1, id="no evidence"),
+        pytest.param((1, 9), (), 9, id="a backup's end"),
+        pytest.param((1, 3), (7,), 6, id="the segments before a fork"),
+        pytest.param((2, 9), (7,), 9, id="a backup after the fork"),
+        pytest.param((1, 9), (7,), 6, id="a backup of an isolated primary"),
+    ],
+)
+def test_backups_and_histories_show_how_far_the_wal_goes(backup, forks, written):
+    timeline, last = backup or (0, 0)
+    backups = (Backup("a", True, 0, last=last, timeline=timeline, stop=last * SEGMENT_BYTES),) * bool(backup)
+    before = [Ancestor(1, number * SEGMENT_BYTES + 100) for number in forks]
+    assert last_written(Stanza("x", backups), before, 2 if forks else 0) == written

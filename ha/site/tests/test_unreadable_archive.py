@@ -82,14 +82,20 @@ def test_a_copy_with_the_newest_segment_is_sealed_only_once_it_is_consistent(
         ("403", 8, True, ["sealed"]),
         ("403", 9, True, ["restored"]),
         ("403", 9, False, ["sealed"]),
+        ("damaged", 8, True, ["sealed"]),
+        ("damaged", 9, True, ["restored"]),
     ],
 )
-def test_a_segment_that_cannot_be_fetched_is_a_gap(
+def test_a_segment_that_cannot_be_fetched_or_replayed_is_a_gap(
     site, monkeypatch, error, backup_begins, is_readable, outcome
 ):
     done, wal = [], tuple(Segment(number, 1) for number in range(1, 12))
     replay = SimpleNamespace(
-        timeline=1, restored=lambda: SEGMENT, error=lambda: error, wake=list, finish=list
+        timeline=1,
+        restored=lambda: SEGMENT,
+        error=lambda: error.replace("damaged", ""),
+        wake=list,
+        finish=list,
     )
 
     def copy_backup(*given):
@@ -101,6 +107,7 @@ def test_a_segment_that_cannot_be_fetched_is_a_gap(
     spans = [Span(tuple(Backup("F", True, 0, first=one, last=one) for one in (1, backup_begins)), wal)]
     monkeypatch.setattr(follow, "Replay", lambda *_: replay)
     monkeypatch.setattr(follow, "copy_backup", copy_backup)
+    monkeypatch.setattr(follow.WalGaps, "damaged_from", lambda *_: SEGMENT if error == "damaged" else None)
     monkeypatch.setattr(follow, "why_unsupported", lambda *_: None)
     monkeypatch.setattr(follow.Follower, "_own_timeline", lambda _: 1)
     monkeypatch.setattr(follow.Follower, "_read_stanza", lambda *_: Stanza(LINEAGE))
