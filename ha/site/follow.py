@@ -10,7 +10,8 @@ from dataclasses import dataclass, field
 from ha.backup.catalog import Backup, Span, Stanza
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import parse_point
-from ha.backup.restore.clone_from_backup import copy_backup, newest_intact
+from ha.backup.restore.backup_choice import newest_intact
+from ha.backup.restore.clone_from_backup import copy_backup
 from ha.backup.restore.restore_from_backup import Unreachable
 from ha.backup.restore.wal_gaps import WalGaps
 from ha.base.atomic_file import sync_folder

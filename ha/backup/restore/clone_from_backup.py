@@ -6,35 +6,33 @@ A lineage is one continuous history of a cluster, and names its backups.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 
-from ha.backup.catalog import Backup, Span, Stanza
-from ha.backup.recovery_target import parse_point
+from ha.backup.catalog import Backup, Stanza
+from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.restore.backup_choice import Choice, after_failure, for_a_clone, with_older
 from ha.backup.restore.damage import describe_damage
 from ha.backup.restore.restore_from_backup import Unreachable
 from ha.base.process import CommandFailed
 from ha.postgres.cloning.clone import run_copy
 from ha.postgres.data_directory import Volume, new_tablespace_home
 
-__all__ = ["copy_backup", "newest_intact"]
+__all__ = ["copy_backup"]
 
 log = logging.getLogger("ha.restore")
 
 
-def newest_intact(spans: Sequence[Span]) -> Backup | None:
-    """Return the newest backup without checksum errors after which the WAL archive has no gap."""
-    return next((each for each in reversed(spans[-1].backups) if not each.damaged), None) if spans else None
-
-
 def _candidates(tool: ArchiveReader, stanza: Stanza) -> Iterator[Backup]:
-    """Yield the backups that `newest_intact` would choose one after another."""
-    seen: set[Backup] = set()
-    for read in (tool.spans, tool.older_spans):
-        spans = read(stanza, parse_point("latest"))
-        backups = spans[-1].backups if spans else ()
-        yield from (one for one in reversed(backups) if not (one.damaged or one in seen))
-        seen.update(backups)
+    """Yield the next backup each time that the one before has failed."""
+    latest = RecoveryPoint()
+    choice = Choice(for_a_clone(tool.spans(stanza, latest)))
+    while choice.left or choice.needs_older:
+        if choice.needs_older:
+            choice = with_older(choice, for_a_clone(tool.older_spans(stanza, latest)))
+        else:
+            yield choice.left[0]
+            choice = after_failure(choice)
 
 
 def copy_backup(

@@ -12,7 +12,7 @@ import json
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -23,6 +23,7 @@ from ha.backup.lineage import mint
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.backup.restore.archive_reader import ArchiveReader
+from ha.backup.restore.backup_choice import Choice, after_failure, intact_first, with_older
 from ha.backup.restore.damage import describe_damage
 from ha.backup.restore.empty_start import EmptyStart
 from ha.backup.restore.recovered_server import Connect, recovered_server
@@ -50,7 +51,6 @@ __all__ = [
     "Restoring",
     "Unreachable",
     "detach",
-    "intact_first",
     "is_for_an_older_one",
     "keep_target",
     "recovery_options",
@@ -125,6 +125,14 @@ class DamagedBackup(Unreachable):
     """A file that a backup needs is missing or damaged."""
 
 
+class ReplayFailed(CommandFailed):
+    """PostgreSQL has exited during the replay. `requested` is the segment that it has requested last, if any."""
+
+    def __init__(self, cause: CommandFailed, requested: Segment | None) -> None:
+        super().__init__([cause.program, *cause.arguments], cause.code, cause.output)
+        self.requested = requested
+
+
 def _skipping(fetch: str, damaged: Collection[Segment]) -> str:
     """Return a restore_command that reports these segments as missing, and runs `fetch` for all other files."""
     return "".join(["{ ", *(f"[ %f != {segment.name} ] && " for segment in damaged), fetch, "; }"])
@@ -157,12 +165,6 @@ def widest(one: Mapping[str, int], other: Mapping[str, int]) -> dict[str, int]:
 def is_for_an_older_one(output: str, wanted: RecoveryPoint) -> bool:
     """Return whether a replay that failed with this output may succeed from an older backup."""
     return any(words in output for words in USELESS) or (bool(wanted.name) and TOO_EARLY in output)
-
-
-def intact_first(chosen: Sequence[Backup], spans: Sequence[Span]) -> list[Backup]:
-    """Move the backups with corrupt pages behind the older ones from which the same WAL can be replayed."""
-    span_of = {backup: number for number, span in enumerate(spans) for backup in span.backups}
-    return sorted(chosen, key=lambda backup: (-span_of.get(backup, 0), backup.damaged))
 
 
 def detach(data: Path, connect: Connect, lineage: str, origin: str, owner: str) -> None:
@@ -218,8 +220,7 @@ class Restoring:
         self.tool = ArchiveReader(settings, beat=beat)
         self.fallbacks: list[str] = []
         """What was missing or damaged in the backups that the last restore has passed over."""
-        self._last_failure: dict[RecoveryTarget, str] = {}
-        self._requested: Segment | None = None
+        self._last_failure: tuple[RecoveryTarget, str] | None = None
         self._empty_start = EmptyStart(self.tool, installation_of(settings), beat, unwanted, say)
 
     @property
@@ -244,13 +245,14 @@ class Restoring:
         if not target.lineage:
             raise Unreachable(self._empty_start.why_not())
         # An attempt can take hours, and would hide the error of the one before for that long.
-        if why := self._last_failure.get(target):
+        if self._last_failure and self._last_failure[0] == target:
+            why = self._last_failure[1]
             self._say(f"restoring {target.lineage} to {target.at} again; the last attempt failed: {why}")
-        self.fallbacks, self._last_failure = [], {}
+        self.fallbacks, self._last_failure = [], None
         try:
             self._restore(target)
         except (Unreachable, CommandFailed) as error:
-            self._last_failure = {target: failed(error)}
+            self._last_failure = target, failed(error)
             raise
 
     def _restore(self, target: RecoveryTarget) -> None:
@@ -288,11 +290,10 @@ class Restoring:
         timeline: str,
     ) -> set[str]:
         """Restore the first of these backups that reaches the target, and return what `_replay` returns."""
-        must_search, is_complete, tried = bool(wanted.name), False, set[Backup]()
-        gaps, gap = WalGaps(self.tool, stanza), None
+        choice = Choice(tuple(chosen), lacks_point=bool(wanted.name))
+        gaps = WalGaps(self.tool, stanza)
         while True:
-            backup, *chosen = chosen
-            tried.add(backup)
+            backup = choice.left[0]
             try:
                 if str(wanted) == "latest":
                     self._refuse_listed_gap(gaps, spans, backup)
@@ -306,20 +307,18 @@ class Restoring:
                 failure = error
             if isinstance(failure, DamagedBackup):
                 self.fallbacks.append(str(failure))
-            # A restore point that has not been searched for may lie before the gap.
-            if isinstance(failure, EndsAtGap) and not (must_search or failure.gap.follows(wanted)):
-                gap = failure.gap
-            if must_search and chosen[1:]:
-                chosen, must_search = self._before_point(chosen, stanza, spans, wanted.name), False
-            if not (chosen or is_complete or gap):
-                is_complete, spans = True, self.tool.older_spans(stanza, wanted)
+            choice = after_failure(choice, failure.gap if isinstance(failure, EndsAtGap) else None, wanted)
+            if choice.needs_point:
+                left = self._before_point(choice.left, stanza, spans, wanted.name)
+                choice = replace(choice, left=left, lacks_point=False)
+            if choice.needs_older:
+                spans = self.tool.older_spans(stanza, wanted)
                 older = choose(stanza, wanted, spans)
-                chosen = [] if isinstance(older, str) else intact_first(older, spans)
-            chosen = [one for one in chosen if one not in tried and not (gap and one.first <= gap.number)]
-            if not chosen:
-                raise self._exhausted(failure, gap)
+                choice = with_older(choice, [] if isinstance(older, str) else intact_first(older, spans))
+            if not choice.left:
+                raise self._exhausted(failure, choice.gap)
             if isinstance(failure, DamagedBackup):
-                note = f"falling back to the backup {chosen[0].label}, because {failure}"
+                note = f"falling back to the backup {choice.left[0].label}, because {failure}"
             else:
                 note = f"restoring {backup.label} failed, trying another backup: {failed(failure)}"
             log.warning("%s", note)
@@ -340,8 +339,8 @@ class Restoring:
             raise EndsAtGap(gap)
 
     def _before_point(
-        self, backups: list[Backup], stanza: Stanza, spans: Sequence[Span], name: str
-    ) -> list[Backup]:
+        self, backups: tuple[Backup, ...], stanza: Stanza, spans: Sequence[Span], name: str
+    ) -> tuple[Backup, ...]:
         """Return the backups that end before the restore point. Each other one would cost a restore and a replay."""
 
         def say(text: str) -> None:
@@ -357,7 +356,7 @@ class Restoring:
             return backups
         if lsn is None:
             raise Unreachable(f"{stanza.lineage} has no restore point {name!r} after its first backup")
-        return [one for one in backups if one.stop <= lsn]
+        return tuple(one for one in backups if one.stop <= lsn)
 
     def _lineage(self, target: RecoveryTarget) -> str:
         """Return the lineage to restore. If the settings ask for it, log a warning if another one has newer data."""
@@ -406,11 +405,10 @@ class Restoring:
         damaged: set[Segment] = set()
         to_gap = False
         while True:
-            self._requested = None
             try:
                 return self._replay(stanza, wanted, timeline, damaged, to_gap)
-            except CommandFailed as error:
-                segment, gaps = self._requested, WalGaps(self.tool, stanza)
+            except ReplayFailed as error:
+                segment, gaps = error.requested, WalGaps(self.tool, stanza)
                 if (
                     segment
                     and NOT_FETCHED in error.output
@@ -494,8 +492,8 @@ class Restoring:
                 with _without_alter_system(data), closing(prefetch):
                     server = recovered_server(self._settings, data, recovery, beat, unwanted)
                     folder, connect = running.enter_context(server)
-            finally:
-                self._requested = prefetch.requested
+            except CommandFailed as error:
+                raise ReplayFailed(error, prefetch.requested) from error
             if str(wanted) == "latest" and (
                 gap := WalGaps(self.tool, stanza).short_of_end(self._end(connect))
             ):

@@ -5,8 +5,7 @@ from dataclasses import replace
 import pytest
 
 from ha.backup.catalog import Backup, Span
-from ha.backup.restore.clone_from_backup import newest_intact
-from ha.backup.restore.restore_from_backup import intact_first
+from ha.backup.restore.backup_choice import intact_first, newest_intact
 from ha.corruption.repair_attempts import RepairAttempts
 from ha.corruption.repair_decision import (
     SUSPENDED,
