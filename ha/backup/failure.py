@@ -8,7 +8,7 @@ import re
 from ha.backup.repository_config import UNKNOWN, Repository, repository_of
 from ha.base.process import CommandFailed
 
-__all__ = ["STORE_FULL", "failed"]
+__all__ = ["CONNECTION_FAILURES", "STORE_FULL", "failed"]
 
 STORE_FULL = "StorageFull"
 """The error code with which the built-in S3 server reports a full volume."""
@@ -20,6 +20,15 @@ ADDRESS = {
     "": "check DNS, and that the network policies and firewalls let the instances reach it",
 }
 ACCESS = "to list the bucket, and to read, write and delete its objects"
+UNTRUSTED, OTHER_NAME = r"unable to verify certificate", r"unable to find hostname"
+UNREACHABLE = r"\bHostConnectError\b|unable to (connect to|get address for) '"
+CONNECTION_FAILURES = (
+    *(UNTRUSTED, OTHER_NAME, UNREACHABLE),
+    # pgBackRest prints an error's number, or its name if it is nested or was retried.
+    r"\[(049|101|103)\]:|\b(Service|Kernel|RepoInvalid)Error\b",
+    r"\bTLS (syscall )?error\b|\btimeout after\b|\b(?i:eof) (while )?reading HTTP\b",
+)
+"""The patterns of all failures to exchange a request with the repository, also of those that have no known remedy."""
 CAUSES: tuple[tuple[str, str, dict[str, str]], ...] = (
     (
         rf"\b({STORE_FULL}|QuotaExceeded|XMinioAdminBucketQuotaExceeded|XMinioStorageFull|Insufficient Storage)\b",
@@ -72,11 +81,6 @@ CAUSES: tuple[tuple[str, str, dict[str, str]], ...] = (
         {"": "use a bucket without a retention or immutability policy"},
     ),
     (
-        r"not valid for option 'repo1-s3-bucket'",
-        "has a dot in its name, which pgBackRest refuses",
-        {"": "use a bucket without dots"},
-    ),
-    (
         r"invalid value for 'repo1-azure-key'",
         "has a key that is not base64",
         {"": f"put the storage account's access key as key into {SECRET}"},
@@ -102,7 +106,7 @@ CAUSES: tuple[tuple[str, str, dict[str, str]], ...] = (
         {"": "correct backup.endpoint, or enable TLS on the server"},
     ),
     (
-        r"unable to verify certificate",
+        UNTRUSTED,
         "presents a certificate that is not trusted",
         {
             "volume": "check that the pod backup-0 has the current certificate",
@@ -110,11 +114,11 @@ CAUSES: tuple[tuple[str, str, dict[str, str]], ...] = (
         },
     ),
     (
-        r"unable to find hostname",
+        OTHER_NAME,
         "presents a certificate for another name",
         {"s3": "use a name from that certificate in backup.endpoint", "": "add that name to the certificate"},
     ),
-    (r"\bHostConnectError\b|unable to (connect to|get address for) '", "cannot be reached", ADDRESS),
+    (UNREACHABLE, "cannot be reached", ADDRESS),
     (r"timeout after \d+ms waiting for (read from|write to) '[^']+:\d+'", "did not answer in time", ADDRESS),
     (
         r"\binvalid xml\b|unable to find child",

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from ha.backup.failure import CONNECTION_FAILURES
 from ha.base.process import CommandFailed
 
 __all__ = ["describe_damage", "may_be_damage"]
@@ -15,10 +16,7 @@ __all__ = ["describe_damage", "may_be_damage"]
 OTHER_CAUSES = re.compile(
     "|".join(
         (
-            # The connection. pgBackRest prints an error's number, or its name if it is nested or was retried.
-            r"\[(049|101|103)\]:|\b(HostConnect|Service|Kernel|RepoInvalid)Error\b",
-            r"\bTLS (syscall )?error\b|\bunable to (verify certificate|find hostname)\b",
-            r"\btimeout after\b|\b(?i:eof) (while )?reading HTTP\b",
+            *CONNECTION_FAILURES,
             # A restore says "backup set is not valid" if it cannot read the list of backups, for whatever reason.
             r"\[075\]:",
             # 404 is a missing file, and 416 a range beyond the end of a truncated one.

@@ -184,7 +184,6 @@ MISTAKES = {
     "s3 missing": ("s3", {"bucket": "typo"}, "does not exist: create it", "NoSuchBucket"),
     "azure missing": ("azure", {"bucket": "typo"}, "does not exist: create it", "ContainerNotFound"),
     "gcs missing": ("gcs", {"bucket": "typo"}, "does not exist: create it", "Not Found"),
-    "s3 dot": ("s3", {"bucket": "db.acme.org"}, "has a dot", ""),
     "s3 region": ("s3", {"region": "us-west-2"}, "another region: correct backup.region", "eu-central-1"),
     "s3 key": ("s3", {"files": {"access-key-id": "other"}}, "refuses the keys: put", "InvalidAccessKeyId"),
     "s3 secret": ("s3", {"files": {"secret-access-key": "other"}}, "refuses the keys: put", "Signature"),
