@@ -89,7 +89,7 @@ class Agent:
         instance.voter.load(empty=instance.volume.empty)
         has_data = not instance.volume.empty or instance.volume.site_copy.exists()
         instance.installation.load(has_data=has_data, beat=instance.heartbeat.beat)
-        instance.backups.archiving.prepare()
+        instance.backups.archiving.keeper.prepare()
         if self._site:
             self._site.load()
             PeriodicTask("site", 1.0, self._site.poll).start()

@@ -136,7 +136,7 @@ class Primary:
     @property
     def kept(self) -> str:
         """Return the wal_keep_size that the agent has set, which is empty while the default suffices."""
-        self.archiving._keep_wal()
+        self.archiving.keeper.poll()
         file = self.run / "wal-kept.conf"
         return file.read_text().strip() if file.exists() else ""
 

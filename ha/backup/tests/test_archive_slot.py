@@ -108,7 +108,7 @@ class Agent:
         return int(found[0]) if found else 0
 
     def poll(self):
-        self.archiving._keep_wal()
+        self.archiving.keeper.poll()
         if self.raised_mb:
             await_row(
                 self.postgres,
@@ -184,7 +184,7 @@ def stalled_checkpoint(agent):
 @pytest.mark.parametrize("has_slot", [True, False], ids=["with the slot", "with wal_keep_size alone"])
 def test_a_burst_during_a_slow_checkpoint_stays_only_with_the_slot(agent, has_slot):
     if not has_slot:
-        agent.archiving._slot.advance = lambda *_: None
+        agent.archiving.keeper._slot.advance = lambda *_: None
     first = agent.catch_up()
     agent.write(2)
     agent.poll()
@@ -316,7 +316,7 @@ def test_a_nearly_full_volume_gets_the_space_of_its_backlog(agent, is_primary, b
     agent.poll()
     agent.checkpoint()
     agent.space = NEARLY_FULL
-    archiving._keep_wal(pushing=True)
+    archiving.keeper.poll(pushing=True)
     assert agent.has(first), "an upload is reading it"
     for _ in range(3):
         agent.poll()

@@ -181,7 +181,7 @@ def test_lost_wal_triggers_the_next_backup(primary: Primary) -> None:
 
 def test_a_backup_whose_wal_was_dropped_is_retried_only_after_a_pause(primary: Primary) -> None:
     primary.lose_wal()
-    primary.ends = lambda unwanted: primary.backups.archiving._give_up()
+    primary.ends = lambda unwanted: primary.backups.archiving.keeper._give_up()
     for _ in range(2):
         primary.backups.run_once()
     assert len(primary.calls) == 1

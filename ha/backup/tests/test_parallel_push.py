@@ -132,7 +132,7 @@ def test_the_first_segment_of_an_archive_is_uploaded_alone(primary):
 
 
 def test_the_first_segment_after_a_gap_is_uploaded_alone(primary):
-    primary.archiving._give_up()
+    primary.archiving.keeper._give_up()
     primary.archiving.backed_up(20)
     primary.during = refuse(20)
     with pytest.raises(CommandFailed):

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from ha.backup.tests.archiving_primary import Primary, opened
-from ha.backup.wal_archiving import archiving
+from ha.backup.wal_archiving import wal_retention
 from ha.backup.wal_archiving.wal_retention import WalRetention
 from ha.postgres.config.alter_system import set_altered
 from ha.postgres.monitoring.status import NodeStatus
@@ -42,7 +42,9 @@ def test_every_instance_keeps_exactly_the_unarchived_wal(primary: Primary) -> No
 def test_a_small_backlog_raises_a_low_value_unless_the_volume_is_nearly_full(
     primary, waiting, free_mb, kept_mb
 ):
-    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: {"wal_keep_size": "0"})
+    primary.archiving.keeper._retention = WalRetention(
+        primary.run, primary.altered, lambda: {"wal_keep_size": "0"}
+    )
     leader = NodeStatus("postgres-2", "primary", primary_in_epoch=Epoch(2), archived=Segment(4, 2).name)
     primary.answers = {"postgres-2": leader, "postgres-0": None}
     primary.archiving.run_once()
@@ -53,7 +55,7 @@ def test_a_small_backlog_raises_a_low_value_unless_the_volume_is_nearly_full(
 
 def altered_in_effect(primary: Primary) -> str:
     """Return the last value in postgresql.auto.conf after one poll of the archiver."""
-    primary.archiving._keep_wal()
+    primary.archiving.keeper.poll()
     return (primary.wal.parent / "postgresql.auto.conf").read_text().splitlines()[-1].split("'")[1]
 
 
@@ -99,7 +101,7 @@ def test_a_backlog_that_a_low_value_does_not_keep_is_dropped_at_once(
     primary, caplog, declared, free_mb_before, is_dropped
 ):
     values = {"wal_keep_size": declared}
-    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: values)
+    primary.archiving.keeper._retention = WalRetention(primary.run, primary.altered, lambda: values)
     opened(primary)
     primary.tool.is_away = True
     space = {"free_bytes": free_mb_before << 20, "size_bytes": 1000 << 20}
@@ -113,7 +115,7 @@ def test_a_backlog_that_a_low_value_does_not_keep_is_dropped_at_once(
 @pytest.mark.parametrize(("waiting", "is_dropped"), [(20, False), (255, False), (256, True)])
 def test_a_backlog_that_a_high_value_keeps_is_not_dropped(primary, waiting, is_dropped):
     values = {"wal_keep_size": "4GB"}
-    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: values)
+    primary.archiving.keeper._retention = WalRetention(primary.run, primary.altered, lambda: values)
     opened(primary)
     space = {"free_bytes": 900 << 20, "size_bytes": 10 << 30}
     primary.status = replace(primary.status, lsn=(6 + waiting) * SEGMENT_BYTES, **space)
@@ -135,7 +137,7 @@ def test_when_unarchived_wal_is_dropped(primary, free_gb, size_gb, present, kept
     primary.tool.is_away = True
     space = {"free_bytes": int(free_gb * 2**30), "size_bytes": size_gb << 30}
     primary.status = replace(primary.status, lsn=present * SEGMENT_BYTES, **space)
-    primary.archiving.prepare()
+    primary.archiving.keeper.prepare()
     line = f"wal_keep_size = '{kept_mb}MB'" if kept_mb > 256 else ""
     assert (primary.kept, primary.archiving.broken) == (line, broken)
 
@@ -158,7 +160,7 @@ def test_a_backlog_is_not_dropped_because_it_has_been_larger(primary):
 def test_a_slow_checkpoint_gets_time_to_free_archived_wal(
     primary, monkeypatch, freeing_s, free_mb, is_dropped
 ):
-    monkeypatch.setattr(archiving, "FREEING_S", freeing_s)
+    monkeypatch.setattr(wal_retention, "FREEING_S", freeing_s)
     opened(primary)
     primary.status = replace(
         primary.status, lsn=1006 * SEGMENT_BYTES, free_bytes=20 << 30, size_bytes=100 << 30
@@ -173,8 +175,10 @@ def test_a_slow_checkpoint_gets_time_to_free_archived_wal(
 def test_without_backups_the_users_value_applies(primary):
     primary.settings = replace(primary.settings, backup=replace(primary.settings.backup, kind="none"))
     primary.restart_agent()
-    primary.archiving._retention = WalRetention(primary.run, primary.altered, lambda: {"wal_keep_size": "0"})
-    primary.archiving.prepare()
+    primary.archiving.keeper._retention = WalRetention(
+        primary.run, primary.altered, lambda: {"wal_keep_size": "0"}
+    )
+    primary.archiving.keeper.prepare()
     assert (primary.run / "wal-kept.conf").read_text() == ""
 
 
@@ -194,7 +198,7 @@ def test_a_restarted_agent_keeps_all_wal_until_it_knows_where_the_archive_ends(p
     for number in range(6, 41):
         (primary.wal / Segment(number, 2).name).touch()
     primary.status = replace(primary.status, lsn=40 * SEGMENT_BYTES)
-    primary.archiving.prepare()
+    primary.archiving.keeper.prepare()
     assert (primary.run / "wal-kept.conf").read_text() == "wal_keep_size = '1024MB'\n"
     assert primary.kept == "wal_keep_size = '1024MB'"
     primary.status = replace(primary.status, lsn=60 * SEGMENT_BYTES)

@@ -1,4 +1,4 @@
-"""Archive WAL from the primary's agent, and make every instance keep the WAL that is not archived yet.
+"""Archive WAL from the primary's agent.
 
 PostgreSQL's own archiver would delay every switchover. With `archive_mode` on, a primary that shuts down fills its last
 segment and waits until the standbys have all 16 MB of it.
@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import logging
 import re
-import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
@@ -22,30 +21,21 @@ from ha.backup.catalog import Backup, Stanza
 from ha.backup.identity.installation_state import InstallationState
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.wal_archiving.archive_position import (
-    KEPT,
     ArchiveTerm,
-    Retention,
     end_of,
     histories,
-    kept,
-    must_drop,
-    next_retention,
     segment_at,
-    wal_keep_size,
 )
 from ha.backup.wal_archiving.lineage_choice import LineageChoice
 from ha.backup.wal_archiving.parallel_push import WINDOW, in_order, unbroken_end
-from ha.backup.wal_archiving.wal_retention import WalRetention
+from ha.backup.wal_archiving.wal_retention import BacklogKeeper, WalRetention
 from ha.base.logs import FailureLog
 from ha.base.process import CommandFailed, back_off_s
 from ha.base.settings import Settings, SettingsError
-from ha.postgres.limits.disk_space import disk_space_of
 from ha.postgres.monitoring.status import Answers, NodeStatus, primary_of
 from ha.postgres.server import Server
 from ha.postgres.sessions.sql import QueryFailed, SqlSession
-from ha.postgres.slots.archive_slot import ArchiveSlot
 from ha.postgres.wal.timeline_files import ancestors_of
-from ha.postgres.wal.wal_end import segments
 from ha.postgres.wal.wal_names import (
     SEGMENT_BYTES,
     Segment,
@@ -55,7 +45,7 @@ from ha.postgres.wal.wal_names import (
 )
 from ha.quorum.archivable import may_archive, released
 from ha.quorum.record import Epoch, Record
-from ha.quorum.vote_record import Busy, Voter
+from ha.quorum.vote_record import Voter
 
 __all__ = ["ArchivePosition", "ArchiveTerm", "Archiving"]
 
@@ -66,8 +56,6 @@ CALM_S = 10.0
 PATIENCE_S = 20.0
 AGAIN_S, MAX_PAUSE_S = 5.0, 60.0
 """The first and the longest pause of the exponential back-off after a failure."""
-FREEING_S = 300.0
-"""How long the checkpoint that removes archived WAL may take. Its query is cancelled much sooner, and it goes on."""
 BEAT_AFTER = 8
 """The most WAL segments between two heartbeat transactions.
 
@@ -119,12 +107,21 @@ class Archiving:
         installation: InstallationState,
         retention: WalRetention,
     ) -> None:
-        self._settings, self._retention = settings, retention
+        self._settings = settings
         self._voter = voter
         self._server = server
         self._answers = answers
         self._status = status
-        self.tool = PgBackRest(settings, beat=lambda: self._keep_wal(pushing=True))
+        self.keeper = BacklogKeeper(
+            settings,
+            voter,
+            server,
+            status,
+            retention,
+            first_needed=self._first_needed,
+            lose=self._lose_backlog,
+        )
+        self.tool = PgBackRest(settings, beat=lambda: self.keeper.poll(pushing=True))
         self._wal = settings.volume / "pgdata" / "pg_wal"
         self._lineages = LineageChoice(settings, voter, server, self.tool, installation)
         self._talk = SqlSession()
@@ -157,31 +154,10 @@ class Archiving:
         """The segment in which the latest backup begins."""
         self._backing_up = 0
         """The segment in which the running backup began."""
-        self._seen, self._kept = 0, KEPT
-        self._oldest = 0
-        """The oldest segment in pg_wal when the agent started. It may be unarchived."""
-        self._slot = ArchiveSlot(settings, server)
-        self._keeping = threading.Lock()
-        self._freeing_until = 0.0
         self._calm_at, self._restart = 0.0, False
         self.error, self._failure_log = "", FailureLog(log)
         self._not_before, self._succeeded_at = 0.0, time.monotonic()
         self._beaten, self._beaten_in = float("-inf"), 0
-
-    def prepare(self) -> None:
-        """Before PostgreSQL starts, have it keep all of its WAL until the agent knows how much of that is archived."""
-        if not self._settings.backup.on:
-            self._retention.keep(0)
-            return
-        numbers = segments(file.name for file in self._wal.glob("*"))
-        self._oldest = min(numbers, default=0)
-        waiting = max(numbers, default=0) - self._oldest
-        space = disk_space_of(self._settings.volume) if numbers else None
-        self._kept = kept(KEPT, waiting)
-        # On a nearly full volume, PostgreSQL may need the space of its old WAL in order to start.
-        if must_drop(space, self._kept):
-            self._oldest, self._kept = 0, KEPT
-        self._retention.keep(wal_keep_size(self._kept, 0, space, is_in_slot=False))
 
     def begin_again(self, conflict: str = "") -> None:
         """Choose the lineage again, as a new primary does. With a conflict, a new lineage begins."""
@@ -223,7 +199,7 @@ class Archiving:
     @property
     def backlog(self) -> int:
         """The number of segments that are waiting to be archived."""
-        return self._waiting(self._seen) if self.term and not self.is_lost else 0
+        return self.keeper.backlog if self.term and not self.is_lost else 0
 
     @property
     def broken(self) -> bool:
@@ -232,7 +208,7 @@ class Archiving:
 
     def backing_up(self) -> None:
         """Note that a backup begins, which needs all WAL from now on."""
-        self._backing_up = self._present
+        self._backing_up = self.keeper.present
 
     def backed_up(self, begun: int) -> bool:
         """Note a complete backup that begins in segment `begun`, and return whether all WAL since then was kept."""
@@ -245,7 +221,7 @@ class Archiving:
 
     def tick(self) -> None:
         """Have PostgreSQL keep its WAL, and archive what is due; back off after a failure."""
-        self._keep_wal()
+        self.keeper.poll()
         # Notice the end of a term during a back-off too: after a restore, the next one may have the same epoch.
         if time.monotonic() < self._not_before and self._voter.primary_in_epoch is not None:
             return
@@ -310,10 +286,8 @@ class Archiving:
             self.archived = segment
         elif not self._wal.exists():
             # The data was given up for a restore or a standby site's copy, which has another archive.
-            self.archived, self._oldest, self._seen = None, 0, 0
-            # The replay of that data reads the same setting, and would keep as much WAL as the last backlog had.
-            with self._keeping:
-                self._set_wal_keep_size(KEPT)
+            self.archived = None
+            self.keeper.forget()
 
     def _window(self) -> int:
         """Return how many segments may be uploaded at once. Any voting instance may have to continue the archive."""
@@ -411,113 +385,22 @@ class Archiving:
 
         Recovery finds a target time only by commit records, and an idle database or a long import writes none.
         """
-        now, present = time.monotonic(), self._present
+        now, present = time.monotonic(), self.keeper.present
         is_due = now - self._beaten >= self._settings.backup.lose_at_most_s
         if is_due or present - self._beaten_in >= BEAT_AFTER:
             self._server.query(BEAT, dbname="repmgr")
             self._beaten, self._beaten_in = now, present
 
-    @property
-    def _present(self) -> int:
-        """The segment that is being written, or received."""
-        status = self._status()
-        return segment_of(max(status.lsn, status.received))
-
     def _first_needed(self) -> int | None:
         """Return the first segment that the archive still needs, or None while the archive's end is unknown."""
-        present, archived = self._present, self.archived
+        present, archived = self.keeper.present, self.archived
         if self.is_lost:
             # After a gap, the older segments are useless. Keep only those written since a running backup began.
             return self._backing_up or present
         return archived.number + 1 if archived else None
 
-    def _waiting(self, since: int) -> int:
-        """Return how many segments are unarchived. since: the first one, while the archive's end is unknown."""
-        present = self._present
-        return max(present - (self._first_needed() or since or present), 0)
-
-    @property
-    def _since(self) -> int:
-        """The first segment that may be unarchived, as long as the archive's end is unknown."""
-        return self._oldest or self._slot.first or self._seen
-
-    def _keep_wal(self, *, pushing: bool = False) -> None:
-        """Retain the unarchived WAL while space lasts. Standbys do so too, because any of them may become primary.
-
-        While `pushing`, a segment is being read, and WAL must not be dropped.
-        """
-        # Each running upload calls this from its own thread, and need not wait for another's query.
-        if not self._keeping.acquire(blocking=False):
-            return
-        try:
-            status = self._status()
-            if status.role in ("primary", "standby"):
-                self._retain(status, pushing=pushing)
-            elif self._slot.first and not self._slot.exists:
-                # PostgreSQL may remove WAL during its start, before a session can create the slot again.
-                self._slot.first = 0
-                self._set_wal_keep_size(self._kept)
-        finally:
-            self._keeping.release()
-
-    def _retain(self, status: NodeStatus, *, pushing: bool) -> None:
-        self._seen = self._seen or self._present
-        step, count = next_retention(
-            self._kept,
-            self._waiting(self._since),
-            status.disk_space,
-            self._retention.is_kept_anyway,
-            is_pushing=pushing,
-            is_freeing=time.monotonic() < self._freeing_until,
-        )
-        if step is Retention.GIVE_UP:
-            self._give_up()
-            return
-        # The last archived segment stays too, because a new primary compares it with the archive's.
-        self._slot.advance((self._first_needed() or 1) - 1, self._present)
-        if step is Retention.LOWER:
-            self._freeing_until = time.monotonic() + FREEING_S
-            self._lower_to(count)
-        else:
-            self._set_wal_keep_size(count)
-
-    def _set_wal_keep_size(self, wanted: int) -> None:
-        """Have wal_keep_size retain `wanted` segments, unless the slot does. After a failure, the next poll retries."""
-        is_in_slot = 0 < self._slot.first <= (self._first_needed() or self._since)
-        least = wal_keep_size(wanted, self._slot.limit, self._status().disk_space, is_in_slot=is_in_slot)
-        with suppress(OSError):
-            if self._retention.keep(least):
-                self._server.reload()
-            self._kept = wanted
-            if self._retention.lacks_override:
-                # An upload must not wait for the vote lock.
-                self._override_alter_system(within_s=0)
-
-    def _override_alter_system(self, within_s: float = -1) -> None:
-        with suppress(Busy, OSError), self._voter.locked(within_s):
-            # The lock's last holder may have stopped PostgreSQL to replace its data.
-            if self._status().role in ("primary", "standby") and self._retention.override_alter_system():
-                self._server.reload()
-
-    def _give_up(self) -> None:
-        """Stop keeping unarchived WAL, so that an unreachable backup repository cannot fill the volume.
-
-        The primary then needs a new backup.
-        """
-        if self._oldest and self.archived is None:
-            # Most of the WAL from before the start is usually archived, so first do without that part.
-            self._oldest = 0
-            return
+    def _lose_backlog(self) -> None:
+        """Note that the unarchived WAL is given up, after which a primary needs a new backup."""
         if self.term and not self.is_lost:
             log.error("dropping WAL that is not archived: the volume is nearly full")
         self.is_lost, self._backing_up = self.term is not None, 0
-        if self._kept > KEPT or self._slot.exists:
-            self._slot.drop()
-            self._lower_to(KEPT)
-
-    def _lower_to(self, count: int) -> None:
-        """Keep only `count` segments, and have a checkpoint remove the older WAL."""
-        self._set_wal_keep_size(count)
-        self._override_alter_system()
-        with suppress(psycopg2.Error):
-            self._server.query("CHECKPOINT")
