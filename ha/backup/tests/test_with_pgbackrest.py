@@ -185,7 +185,7 @@ def test_a_backup_that_does_not_fit_leaves_space_for_wal_and_for_the_expiry(
     (small_volume / "other").write_bytes(bytes(disk_space_of(small_volume).free - (3 << 20)))
     with pytest.raises(CommandFailed) as refused:
         back_up("full")
-    assert "the backup repository is full" in failed(refused.value)
+    assert ") is full: enlarge it" in failed(refused.value)
     assert tool.space() == {"free": pytest.approx(2.5 * 2**20, abs=2**19), "size": 40 << 20}
     back_up.archive()
 
