@@ -16,6 +16,7 @@ void start_settings(const char *login_options);
 void report_empty_settings(void);
 bool take_saved_settings(VariableSetStmt *statement, const char *query);
 void restore_login_options(GucAction action);
+void note_settings(void);
 void commit_settings(void);
 void report_settings(void);
 void mark_as_lost(const char *parameter);
@@ -40,10 +41,11 @@ void drop_statements(void);
 
 /* pooled_random.c */
 void start_random(void);
+void check_random_function(Oid function);
 void drop_seed(void);
 
 /* pooled_dblink.c */
-void start_dblink(void);
+void note_dblink_function(Oid function);
 bool may_have_dblink_connections(void);
 bool close_dblink_connections(void);
 

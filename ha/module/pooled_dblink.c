@@ -1,31 +1,23 @@
 /* Close the connections that dblink_connect() has left open, through which the next client's queries would go. */
 #include "pooled.h"
 
-#include "access/transam.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "utils/array.h"
 #include "utils/lsyscache.h"
 
 static bool may_have_connections;
-static object_access_hook_type next_access_hook;
 
-static void
-note_function(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
+void
+note_dblink_function(Oid function)
 {
-	if (access == OAT_FUNCTION_EXECUTE && object >= FirstNormalObjectId)
-	{
-		char *name = get_func_name(object);
+	char *name = get_func_name(function);
 
-		if (name)
-		{
-			may_have_connections |= strcmp(name, "dblink_connect") == 0 || strcmp(name, "dblink_connect_u") == 0;
-			pfree(name);
-		}
+	if (name)
+	{
+		may_have_connections |= strcmp(name, "dblink_connect") == 0 || strcmp(name, "dblink_connect_u") == 0;
+		pfree(name);
 	}
-	if (next_access_hook)
-		next_access_hook(access, catalog, object, column, argument);
 }
 
 /* Call a function of dblink with one argument, or with none if `name` is 0. Return 0 for null. */
@@ -86,11 +78,4 @@ close_dblink_connections(void)
 		call("dblink_disconnect", names[number]);
 	may_have_connections = false;
 	return close_unnamed() || count > 0;
-}
-
-void
-start_dblink(void)
-{
-	next_access_hook = object_access_hook;
-	object_access_hook = note_function;
 }

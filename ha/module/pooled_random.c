@@ -1,7 +1,6 @@
 /* Let setseed() last for one transaction, and give its client an error in place of other numbers later. */
 #include "pooled.h"
 
-#include "catalog/objectaccess.h"
 #include "common/pg_prng.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
@@ -10,7 +9,6 @@
 #define LOST_SEED "kube_flask.lost_seed"
 
 static bool is_seeded;
-static object_access_hook_type next_access_hook;
 static GucRealCheckHook next_check_hook;
 
 static bool
@@ -20,17 +18,15 @@ is_random(Oid function)
 		function == F_RANDOM_INT8_INT8 || function == F_RANDOM_NUMERIC_NUMERIC;
 }
 
-static void
-check_function(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
+void
+check_random_function(Oid function)
 {
-	if (access == OAT_FUNCTION_EXECUTE && object == F_SETSEED)
+	if (function == F_SETSEED)
 		is_seeded = true;
-	if (access == OAT_FUNCTION_EXECUTE && is_random(object) && !is_seeded && is_lost(LOST_SEED))
+	if (is_random(function) && !is_seeded && is_lost(LOST_SEED))
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				errmsg("the seed of random()" ONE_TRANSACTION USE_5432),
 				errhint("Call setseed() in this transaction, or run RESET " LOST_SEED " for unseeded numbers."));
-	if (next_access_hook)
-		next_access_hook(access, catalog, object, column, argument);
 }
 
 static bool
@@ -57,6 +53,4 @@ start_random(void)
 
 	next_check_hook = seed->check_hook;
 	seed->check_hook = check_seed;
-	next_access_hook = object_access_hook;
-	object_access_hook = check_function;
 }

@@ -11,7 +11,9 @@
  */
 #include "pooled.h"
 
+#include "access/transam.h"
 #include "access/xact.h"
+#include "catalog/objectaccess.h"
 #include "commands/sequence.h"
 #include "libpq/libpq.h"
 #include "libpq/protocol.h"
@@ -22,6 +24,7 @@
 #include "tcop/pquery.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
+#include "utils/fmgroids.h"
 
 /* The start of PgBouncer's connect_query. PgBouncer uses a connection even if that query has failed. */
 #define CONNECT_QUERY "/* kube_flask.pooled */"
@@ -34,7 +37,9 @@ static bool has_sent_error;
 static bool has_refused;
 /* ThereAreNoReadyPortals() overlooks a held cursor whose FETCH has failed. */
 static bool has_declared_held_cursor;
+static bool may_have_slots;
 
+static object_access_hook_type next_access_hook;
 static ProcessUtility_hook_type next_utility_hook;
 static emit_log_hook_type next_log_hook;
 static const PQcommMethods *next_methods;
@@ -100,7 +105,9 @@ release_connection(void)
 		!ThereAreNoReadyPortals())
 		drop_leftovers();
 	ResetSequenceCaches();
-	ReplicationSlotCleanup(false);
+	if (may_have_slots)
+		ReplicationSlotCleanup(false);
+	may_have_slots = false;
 	drop_statements();
 	drop_seed();
 	report_settings();
@@ -189,6 +196,36 @@ examine_error(ErrorData *error)
 		next_log_hook(error);
 }
 
+static bool
+creates_slot(Oid function)
+{
+	return function == F_PG_CREATE_PHYSICAL_REPLICATION_SLOT || function == F_PG_CREATE_LOGICAL_REPLICATION_SLOT ||
+		function == F_PG_COPY_PHYSICAL_REPLICATION_SLOT_NAME_NAME ||
+		function == F_PG_COPY_PHYSICAL_REPLICATION_SLOT_NAME_NAME_BOOL ||
+		function == F_PG_COPY_LOGICAL_REPLICATION_SLOT_NAME_NAME ||
+		function == F_PG_COPY_LOGICAL_REPLICATION_SLOT_NAME_NAME_BOOL ||
+		function == F_PG_COPY_LOGICAL_REPLICATION_SLOT_NAME_NAME_BOOL_NAME;
+}
+
+/* Note which state a function can leave, so that the end of an ordinary transaction need not search for any. */
+static void
+note_function(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
+{
+	if (access == OAT_FUNCTION_EXECUTE)
+	{
+		bool is_unknown = object >= FirstNormalObjectId;
+
+		if (is_unknown || object == F_SET_CONFIG)
+			note_settings();
+		if (is_unknown)
+			note_dblink_function(object);
+		may_have_slots |= is_unknown || creates_slot(object);
+		check_random_function(object);
+	}
+	if (next_access_hook)
+		next_access_hook(access, catalog, object, column, argument);
+}
+
 static void
 start_pooled_session(const char *login_options)
 {
@@ -196,7 +233,8 @@ start_pooled_session(const char *login_options)
 	start_settings(login_options);
 	start_statements();
 	start_random();
-	start_dblink();
+	next_access_hook = object_access_hook;
+	object_access_hook = note_function;
 	RegisterXactCallback(before_commit, nullptr);
 }
 
@@ -243,6 +281,8 @@ run_utility(PlannedStmt *plan, const char *query, bool is_read_only, ProcessUtil
 	bool may_reset = IsA(statement, VariableSetStmt) || IsA(statement, DiscardStmt);
 	bool is_local = IsA(statement, VariableSetStmt) && ((VariableSetStmt *) statement)->is_local;
 
+	if (!IsA(statement, TransactionStmt))
+		note_settings();
 	if (intercept(statement, query, context == PROCESS_UTILITY_TOPLEVEL))
 		return;
 	next_utility_hook(plan, query, is_read_only, context, parameters, environment, receiver, completion);

@@ -134,8 +134,18 @@ def test_a_client_is_disconnected_if_its_failed_procedure_leaves_a_table_that_hi
     assert value(ports.pooled(), LEFT) == 0
 
 
-def test_a_temporary_slot_ends_with_its_transaction(ports):
-    rows(ports.pooled(), "SELECT pg_create_physical_replication_slot('mine', temporary => true)")
+@pytest.mark.parametrize(
+    "call",
+    [
+        "pg_create_physical_replication_slot('mine', temporary => true)",
+        "pg_create_logical_replication_slot('mine', 'pgoutput', temporary => true)",
+        "pg_copy_physical_replication_slot('original', 'mine', true)",
+    ],
+)
+def test_a_temporary_slot_ends_with_its_transaction(ports, call):
+    rows(owner := ports.direct(), "SELECT pg_create_physical_replication_slot('original', true, true)")
+    rows(ports.pooled(), f"SELECT {call}")
+    rows(owner, "SELECT pg_drop_replication_slot('original')")
     assert value(ports.direct(), "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'mine'") == 0
 
 

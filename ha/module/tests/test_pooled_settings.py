@@ -51,6 +51,7 @@ OPTIONS = {
         ("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY", "SHOW transaction_read_only"),
         ("BEGIN; SET work_mem = '9MB'; SET LOCAL work_mem = '8MB'; COMMIT", "SHOW work_mem"),
         ("DO $$ BEGIN SET random_page_cost = 1.25; COMMIT; END $$", "SHOW random_page_cost"),
+        ("UPDATE pg_settings SET setting = 'ISO, YMD' WHERE name = 'DateStyle'", "SHOW datestyle"),
     ],
     ids=lambda text: text[:30],
 )
@@ -67,6 +68,24 @@ def test_a_set_stays_with_its_client(ports, statement, query):
         ports.replace_connections()
     rows(mine, "DISCARD ALL")
     assert value(other, query) == value(mine, query) == default
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT set_config('pg_trgm.similarity_threshold', '0.5', false)",
+        "SELECT set_limit(0.5)",
+        "CALL half()",
+    ],
+)
+def test_a_function_that_changes_a_setting_again_is_noticed(ports, statement):
+    half = "CREATE OR REPLACE PROCEDURE half() LANGUAGE sql AS 'SET pg_trgm.similarity_threshold = 0.5'"
+    rows(ports.direct(), f"CREATE EXTENSION IF NOT EXISTS pg_trgm; {half}")
+    mine, other = ports.pooled(), ports.pooled()
+    for client in (mine, other):
+        rows(client, "SELECT set_limit(0.25)")
+    rows(mine, statement)
+    assert [value(one, "SELECT show_limit()") for one in (other, mine)] == [0.25, 0.5]
 
 
 def test_a_set_that_is_rolled_back_is_not_kept(ports):
