@@ -5,10 +5,13 @@
 
 #include "nodes/parsenodes.h"
 #include "utils/guc.h"
+#include "utils/plancache.h"
 
 /* The ends of the errors that transaction pooling causes. They are no hints, because many drivers do not show hints. */
 #define ONE_TRANSACTION " cannot outlast a transaction at port 6432"
 #define USE_5432 "; use port 5432 for this"
+/* The parameter that names the temporary tables which were dropped for this client. */
+#define LOST_TABLES "kube_flask.lost_tables"
 
 /* pooled_settings.c */
 void init_settings(void);
@@ -19,8 +22,10 @@ void restore_login_options(GucAction action);
 void note_settings(void);
 void commit_settings(void);
 void report_settings(void);
-void mark_as_lost(const char *parameter);
+void mask_application_name(const char *name);
+void mark_as_lost(const char *parameter, const char *value);
 bool is_lost(const char *parameter);
+GucStringAssignHook replace_assign_hook(const char *name, GucStringAssignHook hook);
 
 /* pooled_temporary.c */
 void note_temporary_objects(void);
@@ -28,7 +33,9 @@ void commit_temporary_objects(void);
 bool may_have_temporary_objects(void);
 void drop_temporary_objects(void);
 bool has_lost_tables(void);
+bool names_lost_table(const char *message);
 void check_table_creation(Node *statement);
+void forget_lost_tables(Node *statement);
 
 /* pooled_statements.c */
 void start_statements(void);
@@ -38,6 +45,13 @@ void deallocate_sql_statement(const char *name);
 bool is_expired_statement(const char *query);
 bool is_being_analyzed_again(const char *query);
 void drop_statements(void);
+
+/* pooled_shared_statements.c */
+void note_shared_statement(CachedPlanSource *statement);
+void check_bound_statement(void);
+
+/* pooled_plpgsql.c */
+void start_plpgsql(void);
 
 /* pooled_random.c */
 void start_random(void);

@@ -42,7 +42,7 @@ drop_seed(void)
 	if (!is_seeded)
 		return;
 	DirectFunctionCall1(setseed, Float8GetDatum(pg_prng_double(&pg_global_prng_state)));
-	mark_as_lost(LOST_SEED);
+	mark_as_lost(LOST_SEED, "on");
 	is_seeded = false;
 }
 

@@ -8,6 +8,7 @@
  * - What causes an error when it is missed is dropped, and the error gets an explanation: prepared statements, cursors,
  *   temporary tables, currval() and the seed of random(). Temporary replication slots are dropped too.
  * - What a client would not miss is refused: LISTEN, and a commit that leaves an advisory lock or a connection of dblink.
+ * - If code in the server catches one of these errors, its statement fails when it ends.
  */
 #include "pooled.h"
 
@@ -17,6 +18,7 @@
 #include "commands/sequence.h"
 #include "libpq/libpq.h"
 #include "libpq/protocol.h"
+#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "replication/slot.h"
 #include "replication/walsender.h"
@@ -25,6 +27,7 @@
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
 #include "utils/fmgroids.h"
+#include "utils/memutils.h"
 
 /* The start of PgBouncer's connect_query. PgBouncer uses a connection even if that query has failed. */
 #define CONNECT_QUERY "/* kube_flask.pooled */"
@@ -38,6 +41,10 @@ static bool has_refused;
 /* ThereAreNoReadyPortals() overlooks a held cursor whose FETCH has failed. */
 static bool has_declared_held_cursor;
 static bool may_have_slots;
+/* The message of an error that transaction pooling has caused, until the client has got an error. */
+static char unreported[512];
+/* The value of log_min_messages before it was lowered for to_regclass(), or 0. */
+static int usual_log_level;
 
 static object_access_hook_type next_access_hook;
 static ProcessUtility_hook_type next_utility_hook;
@@ -53,10 +60,19 @@ refuse_advisory_lock(void)
 }
 
 static void
+raise_unreported(void)
+{
+	if (unreported[0])
+		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("%s", pstrdup(unreported)),
+				errdetail("The statement would have carried on without reporting this."));
+}
+
+static void
 before_commit(XactEvent event, void *)
 {
 	if (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PRE_PREPARE)
 		return;
+	raise_unreported();
 	note_temporary_objects();
 
 	/* A procedure that commits keeps the connection, and can still clean up. */
@@ -98,6 +114,7 @@ release_connection(void)
 
 	/* If any of this fails, no other client may get the connection. Without a handler, every error is fatal. */
 	HOLD_INTERRUPTS();
+	unreported[0] = '\0';
 	PG_exception_stack = nullptr;
 	if (had_lock)
 		LockReleaseSession(USER_LOCKMETHOD);
@@ -108,6 +125,9 @@ release_connection(void)
 	if (may_have_slots)
 		ReplicationSlotCleanup(false);
 	may_have_slots = false;
+	if (usual_log_level && log_min_messages == DEBUG1)
+		log_min_messages = usual_log_level;
+	usual_log_level = 0;
 	drop_statements();
 	drop_seed();
 	report_settings();
@@ -127,6 +147,8 @@ is_rollback_with_lock(char type, const char *body)
 		holds_session_advisory_lock();
 }
 
+static void watch_errors(void);
+
 static int
 send_message(char type, const char *body, size_t length)
 {
@@ -142,10 +164,23 @@ send_message(char type, const char *body, size_t length)
 			refuse_advisory_lock();
 		else if (type == PqMsg_ParseComplete)
 			note_parsed_statement();
+		else if (type == PqMsg_BindComplete)
+			check_bound_statement();
+		else if (type == PqMsg_CommandComplete || type == PqMsg_PortalSuspended || type == PqMsg_FunctionCallResponse)
+			raise_unreported();
 		else if (type == PqMsg_ErrorResponse)
 			has_sent_error = true;
+		else if (type == PqMsg_ParameterStatus && strcmp(body, "application_name") == 0)
+		{
+			next_methods->putmessage(type, body, length);
+			mask_application_name(strchr(body, '\0') + 1);
+			return 0;
+		}
 		if (type == PqMsg_ReadyForQuery)
+		{
 			has_sent_error = has_refused = false;
+			watch_errors();
+		}
 	}
 	else if (am_walsender && type == PqMsg_ReadyForQuery && !has_reported)
 	{
@@ -182,11 +217,69 @@ cause_of(const ErrorData *error)
 	return nullptr;
 }
 
+/* Return whether the code that has caught this error, or that has not found this table, misses dropped state. */
+static bool
+misses_state(const ErrorData *error)
+{
+	/* What the client wants to remove is gone already. */
+	if (is_raised_in(error, "DropErrorMsgNonExistent") || is_raised_in(error, "PerformPortalClose") ||
+		is_raised_in(error, "exec_stmt_close"))
+		return false;
+	if (error->sqlerrcode == ERRCODE_UNDEFINED_TABLE)
+		return (error->elevel == ERROR || (error->elevel == DEBUG1 && usual_log_level)) && names_lost_table(error->message);
+	return error->elevel == ERROR && cause_of(error);
+}
+
+/* Unlike emit_log_hook, an error context callback also sees the errors that are going to be caught. */
+static void
+note_error(void *)
+{
+	int code = geterrcode();
+
+	if (code != ERRCODE_UNDEFINED_TABLE && code != ERRCODE_UNDEFINED_PSTATEMENT && code != ERRCODE_UNDEFINED_CURSOR &&
+		code != ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE && code != ERRCODE_FEATURE_NOT_SUPPORTED)
+		return;
+
+	MemoryContext outer = MemoryContextSwitchTo(TopMemoryContext);
+	ErrorData *error = CopyErrorData();
+	const char *message = error->message;
+
+	if (message && code == ERRCODE_FEATURE_NOT_SUPPORTED && strstr(message, ONE_TRANSACTION))
+		snprintf(unreported, sizeof unreported, "%.*s", pg_mbcliplen(message, strlen(message), 400), message);
+	else if (message && misses_state(error))
+		snprintf(unreported, sizeof unreported, "%.*s: %s" USE_5432, pg_mbcliplen(message, strlen(message), 300), message,
+				 cause_of(error));
+	FreeErrorData(error);
+	MemoryContextSwitchTo(outer);
+}
+
+/* Call this between statements, where PostgreSQL has no callbacks of its own. It removes this one after each error. */
+static void
+watch_errors(void)
+{
+	static ErrorContextCallback callback = {.callback = note_error};
+
+	error_context_stack = &callback;
+}
+
+/* to_regclass() reports a missing table only in a debug message. log_level.c keeps that out of the log. */
+static void
+watch_missing_tables(void)
+{
+	if (!usual_log_level && has_lost_tables())
+	{
+		usual_log_level = log_min_messages;
+		log_min_messages = Min(log_min_messages, DEBUG1);
+	}
+}
+
 static void
 examine_error(ErrorData *error)
 {
 	const char *cause = error->elevel == ERROR && is_pooled ? cause_of(error) : nullptr;
 
+	if (error->elevel == ERROR)
+		unreported[0] = '\0';
 	if (cause)
 		error->message = psprintf("%s: %s" USE_5432, error->message, cause);
 	has_refused |= error->elevel == ERROR && error->message && strstr(error->message, USE_5432);
@@ -220,6 +313,8 @@ note_function(ObjectAccessType access, Oid catalog, Oid object, int column, void
 		if (is_unknown)
 			note_dblink_function(object);
 		may_have_slots |= is_unknown || creates_slot(object);
+		if (object == F_TO_REGCLASS)
+			watch_missing_tables();
 		check_random_function(object);
 	}
 	if (next_access_hook)
@@ -232,6 +327,7 @@ start_pooled_session(const char *login_options)
 	is_pooled = true;
 	start_settings(login_options);
 	start_statements();
+	start_plpgsql();
 	start_random();
 	next_access_hook = object_access_hook;
 	object_access_hook = note_function;
@@ -280,12 +376,21 @@ run_utility(PlannedStmt *plan, const char *query, bool is_read_only, ProcessUtil
 	Node *statement = plan->utilityStmt;
 	bool may_reset = IsA(statement, VariableSetStmt) || IsA(statement, DiscardStmt);
 	bool is_local = IsA(statement, VariableSetStmt) && ((VariableSetStmt *) statement)->is_local;
+	bool may_drop = IsA(statement, DropStmt) || IsA(statement, DiscardStmt);
+	bool had_unreported = unreported[0];
 
 	if (!IsA(statement, TransactionStmt))
 		note_settings();
 	if (intercept(statement, query, context == PROCESS_UTILITY_TOPLEVEL))
 		return;
 	next_utility_hook(plan, query, is_read_only, context, parameters, environment, receiver, completion);
+	if (is_pooled && may_drop)
+	{
+		forget_lost_tables(statement);
+		/* DROP ... IF EXISTS misses a table in the same way as to_regclass(). */
+		if (!had_unreported)
+			unreported[0] = '\0';
+	}
 	if (is_pooled && may_reset)
 		restore_login_options(is_local ? GUC_ACTION_LOCAL : GUC_ACTION_SET);
 }

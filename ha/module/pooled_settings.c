@@ -80,6 +80,20 @@ report_part(int number)
 	report(name, reported[number]);
 }
 
+/*
+ * Call this after PostgreSQL has reported application_name. PgBouncer would not send a new client's name that differs from
+ * it only in case, so it gets one with a space at the end. Drivers keep the real one, because they heed a parameter's case.
+ */
+void
+mask_application_name(const char *name)
+{
+	char masked[NAMEDATALEN + 1];
+
+	snprintf(masked, sizeof masked, "%s ", name);
+	if (strcmp(name, GetConfigOptionResetString("application_name")) != 0)
+		report("Application_Name", masked);
+}
+
 static bool
 is_new(const char *text)
 {
@@ -235,9 +249,13 @@ given_login_options(void)
 	foreach_ptr(char, name, login_option_names)
 	{
 		Parameter *parameter = find_option(name, false, false, ERROR);
+		bool is_sent = debug_query_string && strstr(debug_query_string, psprintf("SET %s=", name));
 		bool is_given = is_reported(parameter)
-			? strcmp(GetConfigOption(name, false, false), GetConfigOptionResetString(name)) != 0
-			: debug_query_string && strstr(debug_query_string, psprintf("SET %s=", name));
+			? strcmp(GetConfigOption(name, false, false), GetConfigOptionResetString(name)) != 0 : is_sent;
+
+		/* PgBouncer does not send a very long name, and the previous client's must not take its place. */
+		if (strcmp(name, "application_name") == 0)
+			is_given &= is_sent;
 
 		if (is_given)
 		{
@@ -400,8 +418,8 @@ reparse_if_settings_differ(List *parameters)
 
 	foreach_ptr(Parameter, parameter, parameters)
 	{
-		/* Many applications give each of their processes another name. */
-		if (strcmp(parameter->name, "application_name") != 0)
+		/* Many applications give each of their processes another name, and other temporary tables. */
+		if (strcmp(parameter->name, "application_name") != 0 && strcmp(parameter->name, LOST_TABLES) != 0)
 		{
 			const char *entry = entry_of(parameter, '+');
 
@@ -454,10 +472,10 @@ report_settings(void)
 
 /* Note in a parameter, which goes with the client, that some of its state was dropped. */
 void
-mark_as_lost(const char *parameter)
+mark_as_lost(const char *parameter, const char *value)
 {
 	note_settings();
-	SetConfigOption(parameter, "on", PGC_USERSET, PGC_S_SESSION);
+	SetConfigOption(parameter, value, PGC_USERSET, PGC_S_SESSION);
 }
 
 bool
@@ -466,6 +484,16 @@ is_lost(const char *parameter)
 	const char *value = GetConfigOption(parameter, true, false);
 
 	return value && value[0] != '\0';
+}
+
+GucStringAssignHook
+replace_assign_hook(const char *name, GucStringAssignHook hook)
+{
+	auto parameter = (struct config_string *) find_option(name, false, false, ERROR);
+	GucStringAssignHook before = parameter->assign_hook;
+
+	parameter->assign_hook = hook;
+	return before;
 }
 
 /* Report the text of new clients. PgBouncer sets no parameter of which it lacks a value. */

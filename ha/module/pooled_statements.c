@@ -140,16 +140,6 @@ assign_intervalstyle(int, void *)
 	invalidate_literals(false);
 }
 
-static GucStringAssignHook
-replace_assign_hook(const char *name, GucStringAssignHook hook)
-{
-	auto parameter = (struct config_string *) find_option(name, false, false, ERROR);
-	GucStringAssignHook before = parameter->assign_hook;
-
-	parameter->assign_hook = hook;
-	return before;
-}
-
 /* Return whether this is the text of a prepared statement whose tables or search_path have changed since its Parse. */
 bool
 is_being_analyzed_again(const char *query)
@@ -176,8 +166,12 @@ note_parsed_statement(void)
 		unnamed = statement;
 		MemoryContextRegisterResetCallback(statement->context, &when_dropped);
 	}
-	else if (strchr(statement->query_string, '\'') && is_analyzed(statement))
-		note_literals(statement);
+	else if (statement->raw_parse_tree)
+	{
+		if (strchr(statement->query_string, '\'') && is_analyzed(statement))
+			note_literals(statement);
+		note_shared_statement(statement);
+	}
 }
 
 static void

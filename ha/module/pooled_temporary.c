@@ -2,7 +2,8 @@
  * Let a temporary table end with its transaction, as with ON COMMIT DROP.
  *
  * A later use of the table fails by itself. What would go wrong without an error is refused: a table that has the name
- * of a permanent one, and CREATE TEMPORARY TABLE IF NOT EXISTS after a table was dropped.
+ * of a permanent one, and CREATE TEMPORARY TABLE IF NOT EXISTS after a table was dropped. The dropped tables' names go with
+ * the client, so that pooled_session.c can also refuse code that carries on without one of them.
  */
 #include "pooled.h"
 
@@ -19,7 +20,9 @@
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 
-#define LOST_TABLES "kube_flask.lost_tables"
+/* LOST_TABLES has each name between two slashes, or this value if the names do not fit. */
+#define ANY_TABLE "any"
+constexpr size_t MAX_LOST_BYTES = 400;
 
 static bool may_have_objects;
 
@@ -49,6 +52,21 @@ is_permanent_name(const char *name)
 	return is_found;
 }
 
+static const char *
+lost_tables(void)
+{
+	return has_lost_tables() ? GetConfigOption(LOST_TABLES, false, false) : "";
+}
+
+static void
+note_lost_table(const char *name)
+{
+	const char *entry = psprintf("/%s/", name), *lost = lost_tables();
+
+	if (strcmp(lost, ANY_TABLE) != 0 && !strstr(lost, entry))
+		mark_as_lost(LOST_TABLES, strlen(lost) + strlen(entry) > MAX_LOST_BYTES ? ANY_TABLE : psprintf("%s%s", lost, entry));
+}
+
 static void
 refuse_unless_droppable(const FormData_pg_depend *object)
 {
@@ -59,6 +77,7 @@ refuse_unless_droppable(const FormData_pg_depend *object)
 
 	if (is_permanent_name(name))
 		refuse(psprintf("the temporary table \"%s\", which has the name of a permanent one,", name));
+	note_lost_table(name);
 }
 
 /* Return whether there is a temporary object, and raise an error if one cannot be dropped. */
@@ -100,10 +119,7 @@ commit_temporary_objects(void)
 	PreCommit_on_commit_actions();
 	CommandCounterIncrement();
 	if (check_objects())
-	{
 		drop_temporary_objects();
-		mark_as_lost(LOST_TABLES);
-	}
 	may_have_objects = false;
 }
 
@@ -125,6 +141,49 @@ bool
 has_lost_tables(void)
 {
 	return is_lost(LOST_TABLES);
+}
+
+static bool
+is_in_name(char byte)
+{
+	return isalnum((unsigned char) byte) || byte == '_';
+}
+
+/* Return whether an error message, in any language, has the name of a table that was dropped. */
+bool
+names_lost_table(const char *message)
+{
+	char names[MAX_LOST_BYTES + 1], *rest;
+
+	strlcpy(names, lost_tables(), sizeof names);
+	if (strcmp(names, ANY_TABLE) == 0)
+		return true;
+	for (char *name = strtok_r(names, "/", &rest); name; name = strtok_r(nullptr, "/", &rest))
+	{
+		for (const char *found = message; (found = strstr(found, name)); found++)
+		{
+			if (found > message && !is_in_name(found[-1]) && !is_in_name(found[strlen(name)]))
+				return true;
+		}
+	}
+	return false;
+}
+
+/* After these statements, a plain PostgreSQL would not have the table either. */
+void
+forget_lost_tables(Node *statement)
+{
+	if (IsA(statement, DiscardStmt) && ((DiscardStmt *) statement)->target == DISCARD_TEMP && has_lost_tables())
+		mark_as_lost(LOST_TABLES, nullptr);
+	if (!IsA(statement, DropStmt) || ((DropStmt *) statement)->removeType != OBJECT_TABLE)
+		return;
+	foreach_node(List, name, ((DropStmt *) statement)->objects)
+	{
+		const char *entry = psprintf("/%s/", strVal(llast(name))), *lost = lost_tables(), *found = strstr(lost, entry);
+
+		if (found && (list_length(name) == 1 || strcmp(strVal(linitial(name)), "pg_temp") == 0))
+			mark_as_lost(LOST_TABLES, psprintf("%.*s%s", (int) (found - lost), lost, found + strlen(entry)));
+	}
 }
 
 /* Refuse a statement that would put an empty table in the place of one that the client has filled. */

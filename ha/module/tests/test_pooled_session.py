@@ -22,6 +22,7 @@ SELECT (SELECT count(*) FROM pg_class WHERE relnamespace = pg_my_temp_schema())
      + (SELECT count(*) FROM pg_prepared_statements WHERE from_sql)
 """
 STORE = "INSERT INTO public.orders VALUES (-7)"
+CATCH = "DO $$ BEGIN BEGIN {}; EXCEPTION WHEN OTHERS THEN NULL; END; END $$"
 
 
 def run_all(session, script):
@@ -52,6 +53,15 @@ def run_all(session, script):
         "SELECT nextval('orders_n_seq') | SELECT lastval()",
         "SELECT setseed(0.5) | SELECT random()",
         "SET seed = 0.5 | SELECT random(1, 9)",
+        f"CREATE TEMP TABLE mine () | {STORE}; {CATCH.format('PERFORM FROM mine')}",
+        "CREATE TEMP TABLE mine () | DO $$ BEGIN BEGIN TRUNCATE mine; EXCEPTION WHEN OTHERS THEN END; "
+        f"{STORE}; COMMIT; END $$",
+        f"SELECT nextval('orders_n_seq') | {CATCH.format('PERFORM lastval()')}",
+        f"PREPARE mine AS SELECT | {CATCH.format("EXECUTE 'EXECUTE mine'")}",
+        CATCH.format("LISTEN news"),
+        "CREATE TEMP TABLE mine () | SELECT to_regclass('mine')",
+        "CREATE TEMP TABLE mine () | DROP TABLE IF EXISTS acme.mine | SELECT to_regclass(concat('pg_temp.', 'mine'))",
+        f"{'|'.join(f'CREATE TEMP TABLE t{n:060} ()' for n in range(9))} | SELECT to_regclass('t{8:060}')",
     ],
 )
 def test_what_would_outlast_a_transaction_fails_and_names_the_other_port(ports, script):
@@ -82,6 +92,12 @@ def test_what_would_outlast_a_transaction_fails_and_names_the_other_port(ports, 
         "NOTIFY news | UNLISTEN * | SELECT pg_advisory_unlock_all() | CLOSE ALL | DISCARD ALL",
         "BEGIN ISOLATION LEVEL SERIALIZABLE | SET TRANSACTION READ ONLY | COMMIT | SHOW transaction_read_only",
         "VACUUM orders",
+        f"CREATE TEMP TABLE mine () | {CATCH.format('PERFORM FROM mine_2')} | SELECT to_regclass('undermine')",
+        f"CREATE TEMP TABLE mine () | {CATCH.format('DROP TABLE mine')}",
+        f"{CATCH.format('PERFORM FROM mine')} | {CATCH.format('PERFORM 1 / 0')} | SELECT to_regclass('mine')",
+        "CREATE TEMP TABLE mine () | DROP TABLE IF EXISTS mine | SELECT to_regclass('mine')",
+        "CREATE TEMP TABLE mine () | DISCARD TEMP | SELECT to_regclass('mine')",
+        "CREATE TEMP TABLE mine () | SELECT to_regclass('orders'); DROP TABLE IF EXISTS mine",
     ],
 )
 def test_what_ends_with_its_transaction_works(ports, script):
@@ -102,6 +118,18 @@ def test_a_failed_transaction_leaves_nothing_and_gets_no_second_error(ports, scr
         run_all(mine, script)
     rows(mine, "ROLLBACK")
     assert value(ports.pooled(), LEFT) == 0
+
+
+def test_a_caught_error_fails_its_own_statement_and_a_savepoint_recovers(ports):
+    mine = ports.pooled()
+    run_all(mine, "CREATE TEMP TABLE mine () | BEGIN | SAVEPOINT before")
+    for statement in ("TABLE mine", CATCH.format("PERFORM FROM mine"), "SELECT to_regclass('mine')"):
+        with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+            rows(mine, statement)
+        rows(mine, "ROLLBACK TO before")
+    rows(mine, "COMMIT")
+    assert value(ports.pooled(), "SELECT to_regclass('mine')") is None
+    assert "DEBUG" not in (ports.server.folder / "log").read_text()
 
 
 def test_the_rollback_of_a_failed_transaction_reports_that_its_advisory_lock_is_gone(ports):

@@ -105,6 +105,19 @@ def test_tenants_whose_names_differ_only_in_case(ports, at_login):
         assert value(client, WHO) == name
 
 
+def test_a_new_client_never_gets_the_previous_application_name(ports):
+    names = {"Billing": "Billing", "billing": "billing", "x" * 200: "", "BILLING": "BILLING", "": ""}
+    clients = [(ports.pooled(application_name=given), shown) for given, shown in [*names.items()] * 2]
+    for _ in range(2):
+        for client, shown in clients:
+            assert value(client, "SHOW application_name") == shown
+        ports.replace_connections()
+    mine = ports.pooled()
+    rows(mine, "SET application_name = 'Job'")
+    assert mine.info.parameter_status("application_name") == "Job"
+    assert value(ports.pooled(application_name="job"), "SHOW application_name") == "job"
+
+
 def test_every_login_option_is_tested():
     assert {name.lower() for name in login_options(has_module=True)} == OPTIONS.keys()
 
