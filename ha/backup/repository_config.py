@@ -78,28 +78,48 @@ def store_keys(passphrase: str) -> Keys:
     )
 
 
-def passphrase(mounted: Path = MOUNTED) -> str:
+def passphrase(settings: Settings, mounted: Path = MOUNTED) -> str:
     """Return the passphrase that all backups are encrypted with. Raises SettingsError."""
-    if not (text := _value(mounted, PASSPHRASE)).strip():
+    if not (text := _value(settings, mounted, PASSPHRASE)).strip():
         raise SettingsError(
-            f"there is no passphrase for backups: the Secret that is mounted at {mounted} needs the key {PASSPHRASE}; "
-            "backups that were encrypted with another passphrase cannot be read"
+            f"{_configured(settings)} has no passphrase: {_secret_with(settings, PASSPHRASE)} must exist, and have the "
+            f"key {PASSPHRASE}; backups that were encrypted with another passphrase cannot be read"
         )
     return text
 
 
 def save_passphrase(run_folder: Path, mounted: Path = MOUNTED) -> None:
     """Copy the passphrase, because the kubelet removes the mounted file if its Secret is deleted."""
-    saved, text = run_folder / SAVED_PASSPHRASE, _value(mounted, PASSPHRASE)
+    try:
+        saved, text = run_folder / SAVED_PASSPHRASE, decoded(PASSPHRASE, (mounted / PASSPHRASE).read_bytes())
+    except (FileNotFoundError, SettingsError):
+        return
     if text.strip() and not (saved.exists() and saved.read_bytes() == text.encode()):
         put(saved, text)
 
 
-def _value(mounted: Path, name: str) -> str:
+def _value(settings: Settings, mounted: Path, name: str) -> str:
     try:
         return decoded(name, (mounted / name).read_bytes())
     except FileNotFoundError:
         return ""
+    except SettingsError as error:
+        remedy = f"put one line of text as {name} into {_secret_with(settings, name)}"
+        raise SettingsError(f"{_configured(settings)} has an invalid key: {remedy} [{error}]") from None
+
+
+def _secret_with(settings: Settings, name: str) -> str:
+    """Say which Secret has this key. The pod sees both Secrets in one folder, without their names."""
+    if name != PASSPHRASE:
+        return "the Secret of backup.credentials"
+    return (
+        "the Secret of backup.passphrase_secret" if settings.backup.kind in KEY_FILES else "the backup Secret"
+    )
+
+
+def _configured(settings: Settings) -> Repository:
+    backup = settings.backup
+    return Repository(backup.kind, backup.bucket, {"gcs": GCS, "azure": AZURE}.get(backup.kind, backup.host))
 
 
 def repository_path(settings: Settings) -> str:
@@ -109,7 +129,7 @@ def repository_path(settings: Settings) -> str:
 
 def configuration(settings: Settings, lineage: str, mounted: Path = MOUNTED) -> str:
     """Return the text of pgbackrest.conf; every lineage is a stanza of its own. Raises SettingsError."""
-    secret = passphrase(mounted)
+    secret = passphrase(settings, mounted)
     everywhere = {
         "repo1-path": repository_path(settings),
         "repo1-cipher-type": "aes-256-cbc",
@@ -215,7 +235,7 @@ def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
     if backup.kind == "volume":
         keys = store_keys(secret)
         return {**store, "repo1-s3-key": keys.name, "repo1-s3-key-secret": keys.secret}
-    if not _value(mounted, "access-key-id"):
+    if not _value(settings, mounted, "access-key-id"):
         return {**store, "repo1-s3-key-type": "web-id"}
     return {**store, **{option: _needed(settings, mounted, name) for option, name in S3_KEYS.items()}}
 
@@ -234,9 +254,8 @@ def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
 
 
 def _needed(settings: Settings, mounted: Path, name: str) -> str:
-    if not (value := _value(mounted, name)).strip():
-        repository = Repository(settings.backup.kind, settings.backup.bucket, settings.backup.host or AZURE)
+    if not (value := _value(settings, mounted, name)).strip():
         raise SettingsError(
-            f"{repository} lacks a key: the Secret of backup.credentials needs the key {name}"
+            f"{_configured(settings)} lacks a key: {_secret_with(settings, name)} needs the key {name}"
         )
     return value

@@ -28,7 +28,7 @@ def main(settings: Settings) -> int:
     ended = threading.Event()
     on_termination(lambda _signal: ended.set())
     folder: Path = settings.volume / FOLDER
-    keys, shown = store_keys(passphrase()), Certificate(settings, settings.backup.host)
+    keys, shown = store_keys(passphrase(settings)), Certificate(settings, settings.backup.host)
     objects = Folder(folder)
     server = Server(settings.backup.port, objects, keys, lambda: shown.context)
     PeriodicTask("certificate", 5.0, shown.check).start()

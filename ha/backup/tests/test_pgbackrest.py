@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from ha.backup.catalog import Backup, Stanza, choose
-from ha.backup.pgbackrest import SESSION, PgBackRest
+from ha.backup.pgbackrest import SESSION, PgBackRest, failed
 from ha.backup.recovery_target import RecoveryPoint
-from ha.backup.repository_config import configuration
+from ha.backup.repository_config import configuration, save_passphrase
 from ha.backup.restore.archive_reader import NEXT, ArchiveReader
 from ha.base.settings import Settings, SettingsError
 from ha.base.tests.test_settings import backup_settings
@@ -130,9 +130,31 @@ def test_each_command_has_the_mounted_credentials(settings, tmp_path, lineage, k
     )
 
 
-def test_without_a_passphrase_nothing_is_written(settings: Settings, tmp_path: Path) -> None:
-    with pytest.raises(SettingsError, match="there is no passphrase for backups"):
-        configuration(replace(settings, backup=VOLUME), LINEAGE, tmp_path)
+@pytest.mark.parametrize(
+    ("backup", "files", "remedy"),
+    [
+        (VOLUME, {}, "the backup Secret must exist"),
+        (
+            AWS,
+            {"passphrase.txt": b"hidden"},
+            "backup.passphrase_secret must exist, and have the key password",
+        ),
+        (AWS, {"password": b"hidden\nhidden\n"}, "as password into the Secret of backup.passphrase_secret"),
+        (AWS, {"password": b"hidden\xff"}, "as password into the Secret of backup.passphrase_secret"),
+        (AWS, {"password": b"a", "access-key-id": b"hidden\nb"}, "into the Secret of backup.credentials"),
+    ],
+)
+def test_an_unusable_secret_is_an_error_of_the_repository_that_names_the_setting(
+    settings: Settings, tmp_path: Path, backup: Backup, files: dict[str, bytes], remedy: str
+) -> None:
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+    save_passphrase(tmp_path, tmp_path)
+    with pytest.raises(SettingsError) as raised:
+        configuration(replace(settings, backup=backup), LINEAGE, tmp_path)
+    message = failed(raised.value)
+    assert message.startswith("the backup repository (")
+    assert (backup.host in message, remedy in message, "hidden" in message) == (True, True, False)
 
 
 def test_only_the_owner_can_read_the_configuration(settings: Settings, tmp_path: Path) -> None:
