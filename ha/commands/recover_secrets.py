@@ -109,6 +109,12 @@ def recover(settings: Settings, api: KubernetesApi | None = None, listed: Path =
     found = {
         (kind, name): held.values(kind, name, roles, has_own_certificate=is_own) for kind, name in deleted
     }
+    if "credentials" not in expected.get("secrets", {}):
+        # backup.credentials may name the passphrase's Secret, which objects.json then lists only as that.
+        keys = held.values("credentials", "", roles, has_own_certificate=is_own)
+        found |= {
+            one: {**values, **keys} for one, values in found.items() if one[0] == "passphrase" and values
+        }
     for (kind, name), values in found.items():
         if not values:
             _say(

@@ -90,6 +90,12 @@ def test_the_passphrase_outlasts_its_emptied_volume_and_is_never_made_up(pods, t
     assert "do not have the values of the Secret main-backup" in said
 
 
+def test_one_secret_with_the_passphrase_and_the_buckets_keys_gets_both_back(pods, tmp_path):
+    listed = {"secrets": {"passphrase": ["main-backup"]}, "part_of": "kube-flask"}
+    (tmp_path / "objects.json").write_text(json.dumps(listed))
+    assert pods.recover() == (0, {"main-backup": BEFORE["main-backup"] | BEFORE["keys"]}, "")
+
+
 def test_without_a_pooler_pod_only_its_own_password_is_new(pods):
     code, values, said = pods.recover(sent="")
     assert (code, values.keys()) == (1, BEFORE.keys() - {"db-shop"})
