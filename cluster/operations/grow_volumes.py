@@ -157,11 +157,16 @@ def _follow_up(installation: Installation, kubectl: Kubectl, size: str) -> str:
 
 
 def ceiling_advice(installation: Installation, kubectl: Kubectl, size: str) -> str:
-    """Return a paragraph if `storage.max_size` is below this size, which synth refuses, and otherwise ""."""
+    """Return a paragraph for each `max_size` that is below its volume's new size, which synth refuses."""
     files = (_get(kubectl, "configmap", installation.named(CONFIG_MAP)) or {}).get("data", {})
-    ceiling = (json.loads(files.get("growth.json", "{}")).get("data") or {}).get("max_bytes")
-    is_below = ceiling and ceiling < volumes.number(size)
-    return f"\n\nAlso raise storage.max_size to at least {size}." if is_below else ""
+    ceilings, text = json.loads(files.get("growth.json", "{}")), ""
+    for one, wanted in _stateful_sets(installation, kubectl, size):
+        is_backup = one.component == BACKUP
+        ceiling = (ceilings.get("backup" if is_backup else "data") or {}).get("max_bytes")
+        if ceiling and ceiling < volumes.number(wanted):
+            setting = "backup.max_size, if you have set it," if is_backup else "storage.max_size"
+            text += f"\n\nAlso raise {setting} to at least {wanted}."
+    return text
 
 
 def _get(kubectl: Kubectl, *what: str) -> Any:

@@ -351,6 +351,17 @@ def test_a_size_above_max_size_is_pointed_out(
     assert ("raise storage.max_size" in run("20Gi")[1]) is is_advised
 
 
+@pytest.mark.parametrize(
+    ("follows", "ceiling_gib", "is_advised"), [(True, 30, True), (True, 40, False), (False, 30, False)]
+)
+def test_a_derived_backup_size_above_its_max_size_is_pointed_out(
+    cluster: Cluster, run: Run, follows: bool, ceiling_gib: int, is_advised: bool
+) -> None:
+    cluster.add_backup(follows=follows)
+    cluster.files["growth.json"] = json.dumps({"backup": {"max_bytes": ceiling_gib * 2**30}})
+    assert ("raise backup.max_size" in run("20Gi")[1]) is is_advised
+
+
 def test_a_template_that_was_enlarged_for_a_move_remembers_the_configured_size(cluster: Cluster) -> None:
     assert cluster.set
     moving, final = volumes.Template("15Gi", "fast", "10Gi"), volumes.Template("10Gi", "fast")
