@@ -25,13 +25,8 @@ MERGED = {
 pytestmark = pytest.mark.no_faults
 
 
-def test_the_api_server_accepts_dist(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> None:
-    # The preset `kind` has a smaller backup volume, and Kubernetes refuses to change that size in a StatefulSet.
-    [claim] = kubectl.get("statefulset", "backup")["spec"]["volumeClaimTemplates"]
-    size = claim["spec"]["resources"]["requests"]["storage"]
-    for file in DIST.glob("*.yaml"):
-        (tmp_path / file.name).write_text(file.read_text().replace("storage: 20Gi", f"storage: {size}"))
-    lines = kubectl(*APPLY[settings.preset], "--dry-run=server", f"--filename={tmp_path}").splitlines()
+def test_the_api_server_accepts_dist(settings: Settings, kubectl: Kubectl) -> None:
+    lines = kubectl(*APPLY[settings.preset], "--dry-run=server", f"--filename={DIST}").splitlines()
     assert {line.rsplit(" ", 1)[-1] for line in lines} == {"run)"}
     kinds = {line.split("/")[0].split(".")[0] for line in lines}
     assert kinds >= {"namespace", "statefulset", "deployment", "service", "poddisruptionbudget", "job"}

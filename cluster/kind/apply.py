@@ -1,12 +1,13 @@
 """The step of `kube-flask up` that applies the manifests to the kind cluster."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from typing import Any
 
 from cluster import manifests
 from cluster.kubectl import Kubectl
 from cluster.settings import Preset, Settings
 from cluster.shell import Shell, StepFailed, as_step_failure
-from cluster.volumes import number, size_change_error
+from cluster.volumes import number, size_change_error, size_of
 
 TODO_KINDS = ("deployment", "service", "poddisruptionbudget")
 SIZE_JSONPATH = "{.spec.volumeClaimTemplates[0].spec.resources.requests.storage}"
@@ -29,19 +30,11 @@ def apply(shell: Shell, settings: Settings) -> str:
     documents = manifests.documents(manifests.folder(settings))
     kubectl = shell.kubectl(settings.namespaced_kubectl)
     prefix = manifests.prefix(manifests.folder(settings))
-    query = [
-        "get",
-        "statefulset",
-        f"{prefix}postgres",
-        "--ignore-not-found",
-        f"--output=jsonpath={SIZE_JSONPATH}",
-    ]
-    with as_step_failure(f"cannot read the StatefulSet {prefix}postgres"):
-        size = kubectl.run(*query).strip()
-    wanted = manifests.postgres_size(documents)
+    size, wanted = _live_size(kubectl, f"{prefix}postgres"), manifests.postgres_size(documents)
     if message := size_change_error(size, wanted):
         larger = f"kube-flask grow {wanted}, or " if number(wanted) > number(size) else ""
         raise StepFailed(message, f"{larger}set storage.size to {size}")
+    _allow_backup_size(kubectl, f"{prefix}backup", documents)
     folder = manifests.folder(settings)
     with as_step_failure(
         "kubectl apply failed", f"if an immutable field changed: {settings.recreate_commands}"
@@ -52,6 +45,25 @@ def apply(shell: Shell, settings: Settings) -> str:
         )
     removed = "" if manifests.has_todo(folder) else _remove_todo(kubectl, prefix)
     return f"{len(applied.splitlines())} objects{removed}"
+
+
+def _live_size(kubectl: Kubectl, name: str) -> str:
+    """Return the size in a StatefulSet's claim template, or "" if there is no such StatefulSet."""
+    with as_step_failure(f"cannot read the StatefulSet {name}"):
+        options = "--ignore-not-found", f"--output=jsonpath={SIZE_JSONPATH}"
+        return kubectl.run("get", "statefulset", name, *options).strip()
+
+
+def _allow_backup_size(kubectl: Kubectl, name: str, documents: Iterable[Mapping[str, Any]]) -> None:
+    """Delete the backup StatefulSet, but not its pod or claim, if its immutable size would change.
+
+    The claim needs no resize, because kind's volumes do not enforce their size.
+    """
+    for one in documents:
+        is_backup = (one["kind"], one["metadata"]["name"]) == ("StatefulSet", name)
+        if is_backup and size_change_error(_live_size(kubectl, name), size_of(one)):
+            with as_step_failure(f"cannot replace the StatefulSet {name}"):
+                kubectl.run("delete", "statefulset", name, "--cascade=orphan")
 
 
 def _remove_todo(kubectl: Kubectl, prefix: str) -> str:

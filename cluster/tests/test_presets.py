@@ -140,6 +140,22 @@ def test_the_preset_selects_the_manifests_and_the_apply_mode(
     assert shell.commands[-1][-1] == str(manifests.folder(settings))
 
 
+@pytest.mark.parametrize(("live", "is_replaced"), [("5Gi", True), ("20480Mi", False), ("", False)])
+def test_another_backup_size_replaces_only_the_stateful_set(
+    tmp_path: Path, live: str, is_replaced: bool
+) -> None:
+    settings = Settings(root=tmp_path, cache=tmp_path)
+    manifests.folder(settings).mkdir(parents=True)
+    (manifests.folder(settings) / "0.yaml").write_text(
+        "kind: StatefulSet\nmetadata: {name: backup}\n"
+        "spec: {volumeClaimTemplates: [{spec: {resources: {requests: {storage: 20Gi}}}}]}\n"
+    )
+    shell = Recorded(tmp_path / "log", answer=live)
+    apply.apply(shell, settings)
+    deletions = [one[-3:] for one in shell.commands if "delete" in one and "statefulset" in one]
+    assert deletions == [["statefulset", "backup", "--cascade=orphan"]] * is_replaced
+
+
 def test_set_options_reach_synth_and_do_not_persist(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "synth").mkdir()
     plain = Settings(root=tmp_path, cache=tmp_path)

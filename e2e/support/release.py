@@ -20,6 +20,7 @@ from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from e2e.support.kubectl import NOT_JOB_PODS
 from e2e.support.waiting import eventually
+from synth.settings.presets import PRESETS
 from synth.settings.versions import DEFAULT
 
 __all__ = [
@@ -122,6 +123,9 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
     release = load_release(shell, settings, commit)
     references = images_of(release, commit)
     sets = [f"images.tag.{image}={reference.partition(':')[2]}" for image, reference in references.items()]
+    if commit == COMMIT:
+        # Both sides of an upgrade need the same size, and that release's preset `kind` has another.
+        sets.append(f"backup.size={PRESETS['kind']['backup']['size']}")
     manifests.generate(shell, release, settings.preset, [*sets, *AS_IN_PRODUCTION])
     return manifests.folder(release)
 

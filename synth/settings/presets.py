@@ -29,9 +29,9 @@ SMALL: dict[str, Any] = {
     },
 }
 PRESETS: dict[str, dict[str, Any]] = {
-    # Three worker nodes on one machine: the default topology with small requests. Existing clusters have a backup
-    # volume of this size, which is immutable.
-    "kind": {**SMALL, "backup": {"size": "5Gi"}},
+    # Three worker nodes on one machine: the default topology with small requests. The backup volume has the size that
+    # it has in dist/, and keeps it when the data volumes grow.
+    "kind": {**SMALL, "backup": {"size": "20Gi"}},
     # Docker Desktop or minikube: all pods on one node. Failover works for processes and pods, but the node is a single
     # point of failure, and draining it never finishes because the PodDisruptionBudget keeps two instances running.
     # The demo application requests less, so that a rollout fits on 2 cores beside the backup repository.

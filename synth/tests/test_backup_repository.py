@@ -112,6 +112,12 @@ def restore_test_pod(docs: Docs) -> dict[str, Any]:
     return dict(one(docs, "CronJob", "restore-test")["spec"]["jobTemplate"]["spec"]["template"]["spec"])
 
 
+@pytest.mark.parametrize("preset", ["kind", "single-node"])
+def test_dist_has_the_immutable_volume_sizes_of_a_local_cluster(preset: str) -> None:
+    local, default = load(preset), load()
+    assert (local.storage, local.backup_size) == (default.storage, default.backup_size)
+
+
 def test_the_restore_test_gives_way_to_every_other_pod(platform: Platform) -> None:
     pod = restore_test_pod(platform.docs)
     own = platform.one("PriorityClass", pod["priorityClassName"])

@@ -47,7 +47,7 @@ def stored_data(root, out, options):
     ("preset", "sets", "changelog"),
     [
         pytest.param("gke", ["backup.kind=volume"], ["backup.size=20Gi"], id="volume"),
-        pytest.param("kind", [], [], id="the preset kind"),
+        pytest.param("kind", [], ["backup.size=5Gi"], id="the preset kind"),
         pytest.param("gke", BUCKET, ["backup.passphrase_secret=kube-flask-backup"], id="bucket"),
         pytest.param("gke", [], ["backup.kind=none"], id="no backups"),
     ],

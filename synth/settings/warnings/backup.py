@@ -8,15 +8,12 @@ from collections.abc import Iterator
 
 from synth.settings.backup import Backup, is_amazon
 from synth.settings.model import Settings
-from synth.settings.postgres import Storage
 from synth.settings.presets import PRESETS
 from synth.settings.quantity import memory_bytes
 from synth.settings.tls import Tls
 
 __all__ = ["backup_notes"]
 
-TRIAL_SIZES = (PRESETS["kind"]["backup"]["size"], Storage.size)
-"""The sizes of the backup and data volumes in the preset `kind`, whose volumes do not enforce their size."""
 IDENTITIES = {
     "s3": (
         "eks.amazonaws.com/role-arn",
@@ -50,7 +47,7 @@ def _volume(settings: Settings) -> Iterator[str]:
         return
     size = settings.backup_max_size or settings.backup_size
     own, of_data = ("max_size" if one.max_size else "size" for one in (backup, settings.storage))
-    if memory_bytes(size) < memory_bytes(data) and (size, data) != TRIAL_SIZES:
+    if memory_bytes(size) < memory_bytes(data):
         yield (
             f"backup.{own} is {size} for a database volume of {data} (storage.{of_data}); it must hold "
             f"{math.ceil(backup.keep_d / backup.full_every_d) + 2} compressed full backups and "
@@ -73,7 +70,7 @@ def _other_volume(settings: Settings) -> Iterator[str]:
             f"backup.namespace points at this deployment itself, so nothing creates the Service {own} and backups "
             "will fail; remove it, or set backup.service to the other deployment's"
         )
-    elif backup.size not in (Backup.size, TRIAL_SIZES[0]):
+    elif backup.size not in (Backup.size, PRESETS["kind"]["backup"]["size"]):
         yield f"backup.size has no effect, because the backup volume is that of the namespace {backup.namespace}"
 
 
