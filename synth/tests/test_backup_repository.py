@@ -11,6 +11,7 @@ import pytest
 
 from cluster.operations.stateful_sets import follows_data_volumes
 from ha.backup.repository_config import MOUNTED, PASSPHRASE
+from ha.backup.s3 import s3_server_main
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from synth.settings.load import load
@@ -72,6 +73,7 @@ def test_the_agents_are_configured_with_the_repository_address(volume: Docs) -> 
     assert service["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
     (container,) = pod["spec"]["containers"]
     assert (container["command"], container["ports"][0]["containerPort"]) == (["ha", "store"], backup.port)
+    assert backup.port == s3_server_main.PORT
 
 
 def test_instances_and_repository_mount_the_generated_passphrase(volume: Docs) -> None:

@@ -21,6 +21,11 @@ __all__ = ["main"]
 
 log = logging.getLogger("ha.store")
 FOLDER = "store"
+HOST, PORT = "backup", 8432
+"""The default address. The pod outlives `backup.kind: volume` unless it is pruned, and may restart meanwhile.
+
+It must serve again when that setting returns, which does not change its template and so does not restart it.
+"""
 
 
 def main(settings: Settings) -> int:
@@ -28,9 +33,11 @@ def main(settings: Settings) -> int:
     ended = threading.Event()
     on_termination(lambda _signal: ended.set())
     folder: Path = settings.volume / FOLDER
-    keys, shown = store_keys(passphrase(settings)), Certificate(settings, settings.backup.host)
+    backup = settings.backup
+    host, port = (backup.host, backup.port) if backup.kind == "volume" else (HOST, PORT)
+    keys, shown = store_keys(passphrase(settings)), Certificate(settings, host)
     objects = Folder(folder)
-    server = Server(settings.backup.port, objects, keys, lambda: shown.context)
+    server = Server(port, objects, keys, lambda: shown.context)
     PeriodicTask("certificate", 5.0, shown.check).start()
     PeriodicTask("uploads", 60.0, objects.drop_idle_uploads).start()
     grower = Grower(f"store-{settings.me}", settings.volume, _growth_policy, KubernetesApi())
