@@ -281,8 +281,10 @@ class PgBackRest:
         raise OSError(f"{segment.name} is no longer in the archive")
 
     def ancestors(self, stanza: Stanza, timeline: int) -> tuple[Ancestor, ...]:
-        """Return a timeline's ancestors according to its history file in the archive."""
-        return ancestors(self._run("repo-get", f"{_archive(stanza)}/{history_name(timeline)}"))
+        """Return a timeline's ancestors according to its history file in the archive; none if that is garbled."""
+        text = self._run("repo-get", f"{_archive(stanza)}/{history_name(timeline)}")
+        # The file has no checksum, but a damaged block decrypts to random bytes, which are not UTF-8.
+        return () if "\N{REPLACEMENT CHARACTER}" in text else ancestors(text)
 
     def names(self, stanza: Stanza, *, within: str = "") -> dict[str, dict[str, float]]:
         """List the stanza's archive, or the folder `within` it, by relative paths."""

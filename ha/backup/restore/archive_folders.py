@@ -8,12 +8,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
-from ha.backup.catalog import Stanza, folders_among, last_written, newest_history
-from ha.backup.pgbackrest import FOLDER_DIGITS, READERS, PgBackRest, Stored
+from ha.backup.catalog import Stanza, folders_among, last_written
+from ha.backup.pgbackrest import FOLDER_DIGITS, READERS, Stored
 from ha.backup.wal_archiving.archive_index import own_folders
 from ha.backup.wal_runs import Stretch, stretches
 from ha.postgres.wal.wal_names import Segment
+
+if TYPE_CHECKING:
+    from ha.backup.restore.archive_reader import ArchiveReader
 
 __all__ = ["ArchiveFolders"]
 
@@ -24,15 +28,14 @@ RECENT = 128
 class ArchiveFolders:
     """The archive as one command sees it. Methods raise CommandFailed, OSError and ValueError.
 
-    timeline: that of the newest history file, or 0 without one. before: its ancestors.
+    timeline: that of the newest intact history file, or 0 without one. before: its ancestors.
     written: the last segment that is known to have been completed, whether the archive has it or not.
     """
 
-    def __init__(self, tool: PgBackRest, stanza: Stanza) -> None:
+    def __init__(self, tool: ArchiveReader, stanza: Stanza) -> None:
         self._tool, self._stanza = tool, stanza
         names = tool.names(stanza)
-        self.timeline = newest_history(names)
-        self.before = tool.ancestors(stanza, self.timeline) if self.timeline else ()
+        self.timeline, self.before = tool.newest_intact_history(stanza, names)
         self.written = last_written(stanza, self.before, self.timeline)
         self._numbers = {name: numbers for name, _, numbers in folders_among(names)}
         self._listed: dict[str, list[Stretch]] = {}

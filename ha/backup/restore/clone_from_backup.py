@@ -70,6 +70,7 @@ def copy_backup(
                 raise
             damage = describe_damage(backup.label, error)
         else:
+            tool.drop_recovery_settings(volume.incoming)
             return tool.fetch(lineage, volume.incoming)
     why = "no backup is intact and has all WAL since"
     raise Unreachable(stanza.why or (f"{why}: {damage}" if damage else why))

@@ -133,11 +133,6 @@ class ReplayFailed(CommandFailed):
         self.requested = requested
 
 
-def _skipping(fetch: str, damaged: Collection[Segment]) -> str:
-    """Return a restore_command that reports these segments as missing, and runs `fetch` for all other files."""
-    return "".join(["{ ", *(f"[ %f != {segment.name} ] && " for segment in damaged), fetch, "; }"])
-
-
 def recovery_options(fetch: str, wanted: RecoveryPoint, timeline: str) -> dict[str, str]:
     """Return PostgreSQL's settings for the replay.
 
@@ -399,6 +394,7 @@ class Restoring:
                 raise
             log.warning("%s", error)
             raise DamagedBackup(describe_damage(backup.label, error)) from error
+        self.tool.drop_recovery_settings(volume.incoming)
 
     def _replay_until_gap(self, stanza: Stanza, wanted: RecoveryPoint, timeline: str) -> set[str]:
         """Replay, and return what `_replay` returns. Raises EndsAtGap if the target lies behind a gap."""
@@ -472,7 +468,7 @@ class Restoring:
         """Attempt the replay once, with the limits (such as max_connections) that are configured now."""
         data = self._volume.incoming
         prefetch = WalPrefetch(data, partial(self.tool.fetch_file, stanza.lineage, data))
-        fetch = prefetch.restore_command(_skipping(self.tool.fetch(stanza.lineage, data), damaged))
+        fetch = prefetch.restore_command(self.tool.fetch(stanza.lineage, data, damaged))
         recovery = recovery_options(fetch, RecoveryPoint() if to_gap else wanted, timeline)
         # This creates the folder in which restore_command notes its requests.
         prefetch.poll()

@@ -152,6 +152,7 @@ def attempt(kind, at, fault):
             result["damaged"] = _stall_of_site_copy(tool)
         elif kind == "clone":
             copy_backup(tool, VOLUME, LINEAGE, lambda: None, lambda: None)
+            result["altered"] = (VOLUME.incoming / "postgresql.auto.conf").read_text().strip()
         else:
             if kind == "in place":
                 tool.configure_reader()

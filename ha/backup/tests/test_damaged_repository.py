@@ -158,11 +158,19 @@ def test_latest_stays_closed_at_a_gap_and_names_a_time_with_all_earlier_rows(
     repository.assert_closed_but_restorable(result, ALL_ROWS[: row - 1])
 
 
-def test_latest_stays_closed_without_the_history_of_the_last_timeline(repository):
-    repository.damage("archive/**/00000002.history", "missing")
+@pytest.mark.parametrize("how", ["missing", "empty", "garbled"])
+def test_latest_stays_closed_without_the_history_of_the_last_timeline(repository, how):
+    repository.damage("archive/**/00000002.history", how)
     result = repository.restore()
     assert "00000002.history is missing" in result["error"]
     repository.assert_closed_but_restorable(result, [1, 2, 3, 4, 5])
+
+
+def test_a_damaged_history_changes_no_setting_of_a_clone(repository):
+    usual = repository.restore(kind="clone")
+    repository.damage("archive/**/00000002.history", "garbled")
+    assert repository.restore(kind="clone") == usual
+    assert "wal_keep_size" in usual["altered"]
 
 
 @pytest.mark.parametrize(
