@@ -28,6 +28,7 @@ from ha.postgres.wal.wal_names import (
 )
 
 __all__ = [
+    "NO_INFO",
     "Backup",
     "Commit",
     "Span",
@@ -56,6 +57,8 @@ __all__ = [
 
 COMMIT = re.compile(r"\b(?:COMMIT|ABORT)\b\D*(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)?) UTC")
 """Matches the end of a transaction in a line of pg_waldump whose time zone is UTC."""
+NO_INFO = "missing stanza data"
+"""The status that pgBackRest reports for a folder without the file backup.info."""
 RECORD_LSN = re.compile(r"\blsn: (\w+/\w+),")
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 INSTALLATION, CONTINUES, OWNER = "kube-flask-installation", "kube-flask-continues", "kube-flask-owner"
@@ -396,6 +399,11 @@ def choose(stanza: Stanza, wanted: RecoveryPoint, of: Sequence[Span]) -> list[Ba
 
     The further entries are older backups. They are tried if the best is unusable, or ends after a named restore point.
     """
+    if stanza.why == NO_INFO:
+        return (
+            f"{stanza.lineage} cannot be read: backup/{stanza.lineage}/backup.info and its copy are missing from the "
+            "backup repository; put one of them back, such as from the bucket's earlier versions"
+        )
     if stanza.why:
         return f"{stanza.lineage} cannot be read: {stanza.why}"
     if not of:

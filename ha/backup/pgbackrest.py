@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ha.backup.catalog import (
+    NO_INFO,
     Backup,
     Stanza,
     annotation_options,
@@ -78,8 +79,6 @@ BACKUP_CPU_SHARE = 0.5
 """The share of the container's cores that a backup may use. The primary serves its clients meanwhile."""
 AWAY = "[invalid]"
 """The stanza name that `pgbackrest info` reports when it cannot reach the repository."""
-NO_INFO = "missing stanza data"
-"""The status that it reports for a folder without the file backup.info."""
 SESSION = {"PGOPTIONS": options(), "TZ": "UTC"}
 """The environment of pgBackRest. The options disable the timeouts set by users, because it awaits a checkpoint.
 

@@ -130,6 +130,12 @@ def test_the_newest_backup_before_the_target_is_tried_first(
         (STANZA, at(2000), [Span((FULL,), ())], "1970-01-01 00:18:20 UTC, as `latest`"),
         (Stanza(LINEAGE), RecoveryPoint(), [], "has no backup that is complete"),
         (Stanza(LINEAGE, why="other"), RecoveryPoint(), [], "cannot be read: other"),
+        (
+            Stanza(LINEAGE, why="missing stanza data"),
+            RecoveryPoint(),
+            [],
+            "backup.info and its copy are missing",
+        ),
     ],
 )
 def test_an_unreachable_target_is_refused_with_the_reachable_range(
