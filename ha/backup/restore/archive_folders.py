@@ -5,24 +5,22 @@ pgBackRest keeps up to 256 segments in a folder, and a bucket needs one request 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
-from typing import TYPE_CHECKING
 
 from ha.backup.catalog import Stanza, folders_among, last_written
-from ha.backup.pgbackrest import FOLDER_DIGITS, READERS, Stored
+from ha.backup.pgbackrest import FOLDER_DIGITS, READERS, PgBackRest, Stored
 from ha.backup.wal_archiving.archive_index import own_folders
 from ha.backup.wal_runs import Stretch, stretches
-from ha.postgres.wal.wal_names import Segment
-
-if TYPE_CHECKING:
-    from ha.backup.restore.archive_reader import ArchiveReader
+from ha.postgres.wal.wal_names import Ancestor, Segment
 
 __all__ = ["ArchiveFolders"]
 
 RECENT = 128
 """How many of the newest folders an overview lists. They hold three weeks of WAL at one segment a minute."""
+ReadHistory = Callable[[Stanza, Iterable[str]], tuple[int, tuple[Ancestor, ...]]]
+"""Returns the newest timeline and its ancestors, given the names in a stanza's archive."""
 
 
 class ArchiveFolders:
@@ -32,10 +30,10 @@ class ArchiveFolders:
     written: the last segment that is known to have been completed, whether the archive has it or not.
     """
 
-    def __init__(self, tool: ArchiveReader, stanza: Stanza) -> None:
+    def __init__(self, tool: PgBackRest, stanza: Stanza, read_history: ReadHistory) -> None:
         self._tool, self._stanza = tool, stanza
         names = tool.names(stanza)
-        self.timeline, self.before = tool.newest_intact_history(stanza, names)
+        self.timeline, self.before = read_history(stanza, names)
         self.written = last_written(stanza, self.before, self.timeline)
         self._numbers = {name: numbers for name, _, numbers in folders_among(names)}
         self._listed: dict[str, list[Stretch]] = {}

@@ -79,10 +79,16 @@ class ArchiveReader(PgBackRest):
 
     def timeline(self, stanza: Stanza) -> str:
         """Return the recovery_target_timeline for a replay of this stanza."""
-        timeline, _ = self.newest_intact_history(stanza, self.names(stanza))
+        timeline, _ = self._newest_intact_history(stanza, self.names(stanza))
         return target_timeline([history_name(timeline)])
 
-    def newest_intact_history(self, stanza: Stanza, names: Iterable[str]) -> tuple[int, tuple[Ancestor, ...]]:
+    def archive_folders(self, stanza: Stanza) -> ArchiveFolders:
+        """List the folders of a stanza's archive, and read its history."""
+        return ArchiveFolders(self, stanza, self._newest_intact_history)
+
+    def _newest_intact_history(
+        self, stanza: Stanza, names: Iterable[str]
+    ) -> tuple[int, tuple[Ancestor, ...]]:
         """Return the timeline and the ancestors of the newest history file among `names` that is not damaged."""
         left, damaged, before = set(names), [], tuple[Ancestor, ...]()
         while (timeline := newest_history(left)) and not (before := self._intact_ancestors(stanza, timeline)):
@@ -132,13 +138,13 @@ class ArchiveReader(PgBackRest):
         """
         if stanza.why or not stanza.backups:
             return []
-        return self._spans(ArchiveFolders(self, stanza), stanza, wanted)
+        return self._spans(self.archive_folders(stanza), stanza, wanted)
 
     def older_spans(self, stanza: Stanza, wanted: RecoveryPoint) -> list[Span]:
         """Return the spans back to the oldest backup, for when none of `spans` can serve; [] if those had them all."""
         if wanted.name or first_needed(stanza, wanted) <= oldest_start(stanza):
             return []
-        return self._spans(ArchiveFolders(self, stanza), stanza, wanted, from_oldest=True)
+        return self._spans(self.archive_folders(stanza), stanza, wanted, from_oldest=True)
 
     def _spans(
         self,
@@ -203,7 +209,7 @@ class ArchiveReader(PgBackRest):
         """Return the last transaction that a restore of `latest` replays, or None if there is none or no backup."""
         if stanza.why or not stanza.backups:
             return None
-        folders = ArchiveFolders(self, stanza)
+        folders = self.archive_folders(stanza)
         found = self._spans(folders, stanza, RecoveryPoint())
         dumps = self._transactions(folders, _from_the_end(found[-1]) if found else ())
         return next(filter(None, (last_commit_in(dump, one.timeline) for one, dump in dumps)), None)
@@ -212,7 +218,7 @@ class ArchiveReader(PgBackRest):
         self, stanza: Stanza, of: Sequence[Span], name: str, say: Say = lambda text: None
     ) -> int | None:
         """Return the LSN of a late restore point of that name that can be reached, or None after reading all spans."""
-        folders = ArchiveFolders(self, stanza)
+        folders = self.archive_folders(stanza)
         for span in reversed(of):
             first = span.backups[0]
             later = reversed(span.wal[first.last - span.wal[0].number :])
@@ -223,7 +229,7 @@ class ArchiveReader(PgBackRest):
 
     def has_early_point(self, stanza: Stanza, first: Backup, name: str, say: Say = lambda text: None) -> bool:
         """Return whether the WAL from shortly before the first backup up to its end has that restore point."""
-        folders = ArchiveFolders(self, stanza)
+        folders = self.archive_folders(stanza)
         early = runs(folders.between(first.first - SEGMENTS_PER_LOG, first.last))
         newest_first = (one for wal in reversed(early) for one in reversed(wal))
         return any(

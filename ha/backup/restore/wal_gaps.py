@@ -60,7 +60,7 @@ class WalGaps:
 
     @cached_property
     def _folders(self) -> ArchiveFolders:
-        return ArchiveFolders(self._tool, self._stanza)
+        return self._tool.archive_folders(self._stanza)
 
     @cached_property
     def _end(self) -> int:
