@@ -196,6 +196,11 @@ class Server:
         except QueryFailed as error:
             raise psycopg2.OperationalError(str(error)) from error
 
+    def query(self, sql: str) -> list[tuple[Any, ...]]:
+        """Run a statement in a session of its own. It returns no rows."""
+        self.connect().execute(sql)
+        return []
+
     def status(self, talk: Any) -> NodeStatus:
         """Query the status."""
         try:
