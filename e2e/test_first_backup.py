@@ -54,9 +54,10 @@ def test_a_restart_during_an_outage_only_warns_if_backups_exist(other: OtherDepl
         lambda seen: seen[0] and seen[0]["exists"],
         within=DEADLINES.healthy,
     )
-    # A Service that selects no pod refuses connections.
-    outage = "patches.Service/backup={spec: {selector: {outage: lasting}}}"
-    done = other.deploy(*VOLUME, outage, "postgres.pods.annotations.restarted=once")
+    # The pod stays ready, but every request fails.
+    other("exec", "backup-0", "--", "chmod", "0", "/var/lib/postgresql/store")
+    other("delete", "pod/postgres-0")
+    done = other.deploy(*VOLUME, options=SOON)
     text = " ".join((done.stdout + done.stderr).split())
     assert done.returncode == 0, text
     assert "backups exist, but no new ones are made" in text
