@@ -52,6 +52,7 @@ void check_bound_statement(void);
 
 /* pooled_plpgsql.c */
 void start_plpgsql(void);
+void note_created_function(Oid function);
 
 /* pooled_random.c */
 void start_random(void);

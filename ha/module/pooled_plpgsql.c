@@ -2,86 +2,94 @@
  * Compile a PL/pgSQL function again for a client that would get other types or strings than the one that compiled it.
  *
  * PL/pgSQL reads %TYPE, type names and literals once for each backend, and again only if the xmin of the function's row
- * has changed. So a compiled function has a wrong xmin for as long as the settings differ from those of its first call.
+ * has changed. So just before a call under other conditions than its compilation, a function gets a wrong xmin.
  */
 #include "pooled.h"
 
+#include "access/htup_details.h"
 #include "access/transam.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
-#include "common/hashfn.h"
+#include "commands/proclang.h"
 #include "nodes/memnodes.h"
 #include "parser/parser.h"
 #include "plpgsql.h"
+#include "storage/proc.h"
 #include "utils/builtins.h"
-#include "utils/guc_tables.h"
+#include "utils/hsearch.h"
+#include "utils/lsyscache.h"
 #include "utils/syscache.h"
+
+#if PG_VERSION_NUM >= 180000
+#define CACHED(function) (&(function)->cfunc)
+#else
+#define CACHED(function) (function)
+#endif
 
 /* The record is in the compiled function's memory, and ends with it. */
 typedef struct
 {
 	dlist_node node;
 	MemoryContextCallback when_dropped;
-	TransactionId *xmin, real_xmin;
+	PLpgSQL_function *function;
+	TransactionId real_xmin;
 	bool names_types, has_backslash;
-	uint64 schemas;
+	SearchPathMatcher *schemas;
+	LocalTransactionId temporary_tables;
 	bool conforms;
 } Compiled;
 
-static dlist_head dependent = DLIST_STATIC_INIT(dependent);
-/* PostgreSQL changes its variables only after their assign hooks. */
-static uint64 path, role;
-static bool path_has_user, conforms;
-static GucStringAssignHook next_path_hook, next_role_hook;
-static void (*next_setup)(PLpgSQL_execstate *, PLpgSQL_function *);
-
-static uint64
-hash_of(const char *text)
+/* A function is compiled once for each trigger, collation and set of polymorphic types. */
+typedef struct
 {
-	return hash_bytes_extended((const unsigned char *) text, strlen(text), 0);
+	Oid function;
+	dlist_head compilations;
+} Dependent;
+
+static HTAB *dependent;
+/* The function that CREATE FUNCTION has just stored, and PL/pgSQL's validator, which is going to compile it. */
+static Oid created, validator;
+
+static void (*next_setup)(PLpgSQL_execstate *, PLpgSQL_function *);
+static needs_fmgr_hook_type next_needs_hook;
+static fmgr_hook_type next_call_hook;
+
+/* Identify the temporary tables that a name can mean. They last for one transaction. */
+static LocalTransactionId
+temporary_tables(void)
+{
+	bool may_exist = may_have_temporary_objects() || (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE);
+
+	return may_exist ? MyProc->vxid.lxid : InvalidLocalTransactionId;
 }
 
-static uint64
-schemas(void)
+static bool
+would_compile_differently(const Compiled *one)
 {
-	return path_has_user ? hash_combine64(path, role) : path;
+	if (one->has_backslash && one->conforms != standard_conforming_strings)
+		return true;
+	return one->names_types &&
+		(one->temporary_tables != temporary_tables() || !SearchPathMatchesCurrentEnvironment(one->schemas));
 }
 
 static void
-update_xmins(void)
+update_xmins(Oid function)
 {
+	Dependent *entry = hash_search(dependent, &function, HASH_FIND, nullptr);
 	dlist_iter each;
 
-	dlist_foreach(each, &dependent)
+	if (!entry)
+		return;
+	dlist_foreach(each, &entry->compilations)
 	{
 		Compiled *one = dlist_container(Compiled, node, each.cur);
-		bool differs = (one->names_types && one->schemas != schemas()) || (one->has_backslash && one->conforms != conforms);
 
-		*one->xmin = differs ? InvalidTransactionId : one->real_xmin;
+		/* A running function is this client's, as on a plain server. PostgreSQL could not free it either. */
+		if (CACHED(one->function)->use_count == 0)
+			CACHED(one->function)->fn_xmin = would_compile_differently(one) ? InvalidTransactionId : one->real_xmin;
 	}
-}
-
-static void
-assign_path(const char *value, void *extra)
-{
-	next_path_hook(value, extra);
-	path = hash_of(value);
-	path_has_user = strstr(value, "$user");
-	update_xmins();
-}
-
-static void
-assign_current_role(const char *value, void *extra)
-{
-	next_role_hook(value, extra);
-	role = hash_of(value);
-	update_xmins();
-}
-
-static void
-assign_conforming(bool value, void *)
-{
-	conforms = value;
-	update_xmins();
 }
 
 static bool
@@ -128,26 +136,29 @@ note_function(PLpgSQL_function *function)
 
 	char *source = TextDatumGetCString(SysCacheGetAttrNotNull(PROCOID, row, Anum_pg_proc_prosrc));
 	Compiled *record = MemoryContextAlloc(function->fn_cxt, sizeof(Compiled));
-#if PG_VERSION_NUM >= 180000
-	TransactionId *xmin = &function->cfunc.fn_xmin;
-#else
-	TransactionId *xmin = &function->fn_xmin;
-#endif
 
 	ReleaseSysCache(row);
 	*record = (Compiled) {
 		.node = {.prev = &record->node, .next = &record->node},
 		.when_dropped = {.func = forget_function, .arg = record},
-		.xmin = xmin,
-		.real_xmin = *xmin,
+		.function = function,
+		.real_xmin = CACHED(function)->fn_xmin,
 		.names_types = names_types(function, source),
 		.has_backslash = strchr(source, '\\'),
-		.schemas = schemas(),
-		.conforms = conforms,
+		.schemas = GetSearchPathMatcher(function->fn_cxt),
+		.temporary_tables = temporary_tables(),
+		.conforms = standard_conforming_strings,
 	};
 	MemoryContextRegisterResetCallback(function->fn_cxt, &record->when_dropped);
 	if (record->names_types || record->has_backslash)
-		dlist_push_tail(&dependent, &record->node);
+	{
+		bool is_known;
+		Dependent *entry = hash_search(dependent, &function->fn_oid, HASH_ENTER, &is_known);
+
+		if (!is_known)
+			dlist_init(&entry->compilations);
+		dlist_push_tail(&entry->compilations, &record->node);
+	}
 }
 
 static void
@@ -160,21 +171,75 @@ set_up_call(PLpgSQL_execstate *state, PLpgSQL_function *function)
 }
 
 void
+note_created_function(Oid function)
+{
+	HeapTuple language = SearchSysCache1(LANGNAME, CStringGetDatum("plpgsql"));
+
+	if (!language)
+		return;
+	created = function;
+	validator = ((Form_pg_language) GETSTRUCT(language))->lanvalidator;
+	ReleaseSysCache(language);
+}
+
+/* The validator leaves its compilation in PL/pgSQL's cache, and does not show it to a plugin. So look it up there. */
+static void
+note_validated_function(void)
+{
+	HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(created));
+
+	validator = InvalidOid;
+	if (!row)
+		return;
+
+	Oid language = ((Form_pg_proc) GETSTRUCT(row))->prolang, result = ((Form_pg_proc) GETSTRUCT(row))->prorettype;
+
+	ReleaseSysCache(row);
+	/* Each trigger has its own compilation. */
+	if (!check_function_bodies || result == TRIGGEROID || language != get_language_oid("plpgsql", true))
+		return;
+
+	typeof(plpgsql_compile) *compile = load_external_function("$libdir/plpgsql", "plpgsql_compile", true, nullptr);
+	FmgrInfo function = {.fn_oid = created, .fn_mcxt = CurrentMemoryContext};
+	EventTriggerData event = {.type = T_EventTriggerData};
+	FunctionCallInfoBaseData call = {.flinfo = &function, .context = result == EVENT_TRIGGEROID ? (Node *) &event : nullptr};
+
+	note_function(compile(&call, true));
+}
+
+static bool
+needs_call_hook(Oid function)
+{
+	return function == validator || hash_search(dependent, &function, HASH_FIND, nullptr) ||
+		(next_needs_hook && next_needs_hook(function));
+}
+
+/* At the start of a call, the role of SECURITY DEFINER and the function's own SET clauses are in force. */
+static void
+watch_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
+{
+	if (event == FHET_START)
+		update_xmins(function->fn_oid);
+	else if (event == FHET_END && function->fn_oid == validator)
+		note_validated_function();
+	if (next_call_hook)
+		next_call_hook(event, function, argument);
+}
+
+void
 start_plpgsql(void)
 {
 	static PLpgSQL_plugin own;
 	auto plugin = (PLpgSQL_plugin **) find_rendezvous_variable("PLpgSQL_plugin");
-	const char *first_path = GetConfigOption("search_path", false, false);
+	HASHCTL sizes = {.keysize = sizeof(Oid), .entrysize = sizeof(Dependent)};
 
+	dependent = hash_create("kube_flask functions", 16, &sizes, HASH_ELEM | HASH_BLOBS);
 	if (!*plugin)
 		*plugin = &own;
 	next_setup = (*plugin)->func_setup;
 	(*plugin)->func_setup = set_up_call;
-
-	next_path_hook = replace_assign_hook("search_path", assign_path);
-	next_role_hook = replace_assign_hook("role", assign_current_role);
-	((struct config_bool *) find_option("standard_conforming_strings", false, false, ERROR))->assign_hook = assign_conforming;
-	assign_path(first_path, nullptr);
-	role = hash_of(GetConfigOption("role", false, false));
-	conforms = standard_conforming_strings;
+	next_needs_hook = needs_fmgr_hook;
+	needs_fmgr_hook = needs_call_hook;
+	next_call_hook = fmgr_hook;
+	fmgr_hook = watch_call;
 }

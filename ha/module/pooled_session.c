@@ -15,6 +15,7 @@
 #include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/objectaccess.h"
+#include "catalog/pg_proc.h"
 #include "commands/sequence.h"
 #include "libpq/libpq.h"
 #include "libpq/protocol.h"
@@ -317,6 +318,8 @@ note_function(ObjectAccessType access, Oid catalog, Oid object, int column, void
 			watch_missing_tables();
 		check_random_function(object);
 	}
+	else if (access == OAT_POST_CREATE && catalog == ProcedureRelationId)
+		note_created_function(object);
 	if (next_access_hook)
 		next_access_hook(access, catalog, object, column, argument);
 }

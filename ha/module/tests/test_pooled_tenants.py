@@ -131,6 +131,64 @@ def test_a_function_has_each_tenants_types(ports, declaration, result, choice):
         assert value(second, f"{choice}; SELECT public.f()") == EXACT
 
 
+def test_a_function_does_not_keep_the_types_of_the_client_that_created_it(ports):
+    body = f"DECLARE p prices.price%TYPE := {EXACT}; BEGIN RETURN p; END"
+    creator = tenant(ports, "reals")
+    rows(creator, f"CREATE FUNCTION public.created() RETURNS text LANGUAGE plpgsql AS $${body}$$")
+    assert value(tenant(ports, "numerics"), "SELECT created()") == EXACT
+    assert value(creator, "SELECT created()") == "1.2345679"
+
+
+@pytest.mark.parametrize("result", ["trigger", "event_trigger", "anyelement", "void"])
+@pytest.mark.parametrize("checks", ["on", "off"])
+def test_every_kind_of_function_can_be_created(ports, result, checks):
+    arguments = "anyelement" if result == "anyelement" else ""
+    body = "DECLARE p prices.price%TYPE; BEGIN END" if checks == "on" else "not checked"
+    create = f"CREATE FUNCTION public.kind({arguments}) RETURNS {result} LANGUAGE plpgsql AS $${body}$$"
+    client = tenant(ports, "reals")
+    rows(client, f"BEGIN; SET LOCAL check_function_bodies = {checks}; {create}")
+    assert value(client, "SELECT prosrc FROM pg_proc WHERE proname = 'kind'") == body
+
+
+def test_a_function_has_the_types_of_each_clients_temporary_table(ports):
+    define(ports, f"p prices.price%TYPE := {EXACT}", "p")
+    call = "CREATE TEMP TABLE prices (price {}) ON COMMIT DROP; SELECT f()"
+    first, second = tenant(ports, "ints"), tenant(ports, "ints")
+    assert value(first, call.format("real")) == "1.2345679"
+    assert value(second, call.format("numeric")) == EXACT
+    assert value(first, "SELECT f()") == "1"
+
+
+def test_a_function_has_the_types_of_a_security_definers_schema(ports, shop):
+    define(ports, f"p prices.price%TYPE := {EXACT}", "p")
+    create = "CREATE FUNCTION public.as_report() RETURNS text SECURITY DEFINER RETURN public.f()"
+    shop.query(f"{create}; ALTER FUNCTION as_report OWNER TO report", "shop")
+    first, second = (ports.pooled(options='-c search_path="$user",reals') for _ in range(2))
+    assert value(first, "SELECT public.f()") == "1.2345679"
+    assert value(second, "SELECT public.as_report()") == EXACT
+    shop.query("DROP FUNCTION as_report", "shop")
+
+
+def test_a_function_that_calls_itself_in_another_schema_is_compiled_once(ports):
+    body = f"""DECLARE {"p" * 70} prices.price%TYPE; BEGIN
+        IF depth > 0 THEN SET LOCAL search_path = numerics; PERFORM public.nested(depth - 1); END IF; END"""
+    create = f"CREATE FUNCTION public.nested(depth int) RETURNS void LANGUAGE plpgsql AS $${body}$$"
+    rows(ports.direct(options="-c search_path=reals"), create)
+    client = tenant(ports, "reals")
+    for _ in range(3):
+        rows(client, "SELECT nested(2)")
+    # Each compilation reports that it truncates the long name.
+    assert len(client.notices) == 1
+
+
+def test_a_procedure_that_names_types_can_commit(ports):
+    body = f"DECLARE p prices.price%TYPE := {EXACT}; BEGIN COMMIT; result := p; END"
+    create = f"CREATE PROCEDURE public.commits(OUT result text) LANGUAGE plpgsql AS $${body}$$"
+    clients = [tenant(ports, schema) for schema in ("reals", "numerics")]
+    rows(clients[0], create)
+    assert [value(one, "CALL commits(NULL)") for one in clients * 2] == ["1.2345679", EXACT] * 2
+
+
 def test_a_function_reads_its_strings_with_each_clients_setting(ports):
     define(ports, r"p text := 'a\nb'", "length(p)")
     clients = [ports.pooled(options=f"-c standard_conforming_strings={one}") for one in ("on", "off")]
