@@ -116,7 +116,8 @@ def _install(shell: Shell, missing: Sequence[Tool]) -> str:
     if os.geteuid() != 0 or not release.exists() or not is_debian_like(release.read_text()):
         raise StepFailed(missing_message(missing))
     packages = sorted({tool.package for tool in missing})
-    apt = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get"]
+    # On a new machine, unattended-upgrades often holds the lock of dpkg.
+    apt = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "--option=DPkg::Lock::Timeout=600"]
     shell.run([*apt, "update"], advice="check the apt sources of this machine, then run this again")
     shell.run([*apt, "install", "-y", "--no-install-recommends", *packages], advice=missing_message(missing))
     left = missing_tools(missing, lambda tool: _usable(shell, tool))
