@@ -53,7 +53,7 @@ def on_call(settings: Settings, tmp_path: Path) -> OnCall:
 def held(target: KindTarget, kubectl: Kubectl) -> Iterator[ExitStack]:
     with ExitStack() as stack:
         yield stack
-    # pgpool keeps its server connections for 3 s after their clients leave. They must not count in the next test.
+    # Backends exit a moment after their clients have left. They must not count in the next test.
     wait_healthy(target)
     eventually(lambda: psql(kubectl, primary(target).name, LEAKED), ["0"].__eq__, within=DEADLINES.served)
 

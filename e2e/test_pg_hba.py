@@ -66,7 +66,6 @@ def test_a_rule_that_rejects_everyone_applies_without_restart_and_spares_the_pla
     eventually(as_role, lambda error: not error, within=RELOADED_S)
 
     apply("host all all all reject")
-    # The switchover also closes the server connection that pgpool may have kept from the first login.
     switch_over(target, kubectl)
     eventually(partial(refusal, target), lambda error: not error, within=RELOADED_S)
     eventually(as_role, lambda error: "pg_hba.conf rejects connection" in error, within=RELOADED_S)

@@ -24,7 +24,6 @@ from e2e.support.platform import wait_healthy
 from e2e.support.sanitizer_image import sanitizer_image
 from e2e.support.waiting import eventually
 from e2e.test_ordinary_clients import *  # noqa: F403
-from e2e.test_pool_reuse import *  # noqa: F403
 from e2e.test_read_write_split import *  # noqa: F403
 from e2e.test_roles_made_with_sql import *  # noqa: F403
 from e2e.test_routing import *  # noqa: F403

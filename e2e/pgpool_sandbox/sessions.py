@@ -20,7 +20,7 @@ ROUTES = (
 )
 """Role, port, application_name, and whether a standby answers a SELECT."""
 ROUNDS = 3
-"""The sessions run more than once, so that later ones get backend connections from pgpool's cache."""
+"""The sessions run more than once, so that later ones get child processes that have served a client."""
 LONG = 200_000
 """A size in bytes that is several times the buffer through which pgpool relays messages."""
 

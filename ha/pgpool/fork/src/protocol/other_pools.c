@@ -4,10 +4,8 @@
  * Messages between the pgpool processes of different pooler pods.
  *
  * A cancel request arrives on a new connection, which may reach another pod
- * than the one that holds the session. Each pod also caches backend
- * connections, which block DROP DATABASE and do not see the settings of a
- * later ALTER ROLE. So a pod can ask all others to cancel a statement, or to
- * close their cached connections.
+ * than the one that holds the session. So a pod asks all others to cancel
+ * the statement.
  */
 #include "config.h"
 
@@ -28,12 +26,6 @@
 #define MAX_POOLS	32
 #define TIMEOUT_MS	2000		/* the client waits for this long at most */
 
-typedef enum
-{
-	CANCEL,
-	FLUSH_CACHE
-}			Action;
-
 /*
  * A CancelRequest with one more word. The length tells it from a client's
  * request, so that the receiver does not forward it again.
@@ -41,7 +33,7 @@ typedef enum
 typedef struct
 {
 	CancelPacket request;
-	int			action;
+	int			action;			/* 0; a request with another value is ignored */
 }			Message;
 
 static int64
@@ -123,13 +115,13 @@ send_and_wait(struct pollfd *pools, int count, Message * message)
 }
 
 /*
- * Send a request to every other address of all_pools. Return whether a pod
- * confirmed that it holds the session.
+ * Forward a cancel request to every other address of all_pools. Return whether
+ * a pod confirmed that it holds the session.
  */
-static bool
-broadcast(CancelPacket request, Action action)
+bool
+cancel_in_other_pools(CancelPacket * request)
 {
-	Message		message = {request, htonl(action)};
+	Message		message = {*request, 0};
 	struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
 	struct addrinfo *found;
 	struct addrinfo *walk;
@@ -158,27 +150,6 @@ broadcast(CancelPacket request, Action action)
 }
 
 /*
- * Forward a cancel request to the other pods. Return whether one of them holds
- * the session.
- */
-bool
-cancel_in_other_pools(CancelPacket * request)
-{
-	return broadcast(*request, CANCEL);
-}
-
-/*
- * Tell the other pods to close their cached backend connections.
- */
-void
-flush_other_pools(void)
-{
-	CancelPacket no_session = {htonl(1234 << 16 | 5678), 0, 0};
-
-	(void) broadcast(no_session, FLUSH_CACHE);
-}
-
-/*
  * Handle a message from another pod. Return false if the packet is a client's
  * own cancel request.
  */
@@ -189,9 +160,7 @@ handle_other_pool(POOL_CONNECTION * pool, StartupPacket *sp)
 
 	if (sp->len != sizeof(Message))
 		return false;
-	if (ntohl(message->action) == FLUSH_CACHE)
-		relay_flush_caches();
-	else if (cancel_request(&message->request))
+	if (message->action == 0 && cancel_request(&message->request))
 		/* confirm, so that the sender stops waiting for the other pods */
 		pool_write_and_flush_noerror(pool, "Y", 1);
 	return true;

@@ -4,13 +4,10 @@
  * Relay a client's session to one backend, as a session pooler does.
  *
  * SQL is not parsed. The relay tracks message boundaries, to know when the
- * client disconnects and whether the backend has answered every request. It
- * also scans statements for the few keywords that affect connection reuse.
+ * client disconnects and whether the backend has answered every request.
  *
- * When a client disconnects from an idle session, the backend connection is
- * reset and cached for the next client with the same startup parameters. The
- * cache is the first entry of pgpool's own connection pool, so relayed and
- * read/write-split sessions share the cached connections.
+ * Each client gets a new backend connection, which is closed when it leaves.
+ * So PostgreSQL decides every login.
  *
  * Before a switchover, and when the pod terminates, the pooler agent has the
  * sessions drained: each stops forwarding requests between two transactions.
@@ -18,7 +15,6 @@
 #include "config.h"
 
 #include <arpa/inet.h>
-#include <ctype.h>
 #include <errno.h>
 #include <poll.h>
 #include <string.h>
@@ -31,7 +27,6 @@
 
 #include "pool.h"
 #include "pool_config.h"
-#include "auth/md5.h"
 #include "auth/pool_auth.h"
 #include "auth/pool_passwd.h"
 #include "auth/scram.h"
@@ -59,8 +54,8 @@
 #define HEADER		5			/* message type byte and length word */
 #define CHUNK		65536
 #define SHORT		8192		/* longer message bodies are not inspected */
-#define CACHE_S		3			/* cache lifetime; DROP DATABASE waits only 5 s */
-#define TIMEOUT_MS	5000		/* timeout for a reset, a cancel, or a closing peer */
+#define TIMEOUT_MS	5000		/* timeout for a cancel, or a closing peer */
+#define AUTHENTICATED	(-1)	/* no further authentication request is due */
 
 /* How a drain chooses the moment to stop a session; see may_stop() */
 #define QUIET_MS	100			/* a client this quiet has no request to follow */
@@ -89,11 +84,8 @@ typedef struct
 	int			awaited;		/* ReadyForQuery messages that are still due */
 	char		last_request;	/* type of the last message that asked for one */
 	bool		unsynced;		/* an extended query has not had its Sync yet */
-	bool		broken;			/* the backend connection cannot be reused */
-	bool		tainted;			/* it has state that a reset would not remove */
+	bool		broken;			/* the backend connection has failed */
 	bool		auth_started;			/* the backend has sent the client an auth request */
-	bool		cached;			/* the backend connection came from the cache */
-	bool		altered;		/* ALTER ROLE or ALTER DATABASE awaits its commit */
 	bool		left;			/* nothing more will be read from the client */
 	bool		gone;			/* the client has closed its socket */
 
@@ -171,14 +163,11 @@ static void
 close_server(POOL_CONNECTION_POOL * pool, int node)
 {
 	POOL_CONNECTION_POOL_SLOT *slot = CONNECTION_SLOT(pool, node);
-	StartupPacket *sp = slot->sp;
 	pool_sigset_t oldmask;
 
 	POOL_SETMASK2(&BlockSig, &oldmask);
 	CONNECTION_SLOT(pool, node) = NULL;
-	/* all slots share one startup packet: free it with the last slot */
-	if (in_use_backend_id(pool) < 0)
-		pool_free_startup_packet(sp);
+	pool_free_startup_packet(slot->sp);
 	pool_close(slot->con);
 	pfree(slot);
 	memset(&pool->info[node], 0, sizeof(ConnectionInfo));
@@ -197,60 +186,6 @@ send_terminate(POOL_CONNECTION * server)
 		(void) SSL_write(server->ssl, "X\0\0\0\4", HEADER);
 	else
 		(void) send(server->fd, "X\0\0\0\4", HEADER, MSG_NOSIGNAL);
-}
-
-/*
- * Close this child process's cached backend connections.
- */
-void
-relay_close_servers(void)
-{
-	int			i;
-
-	for (i = 0; i < MAX_NUM_BACKENDS; i++)
-	{
-		POOL_CONNECTION_POOL_SLOT *slot = CONNECTION_SLOT(pool_connection_pool, i);
-
-		if (slot)
-		{
-			send_terminate(slot->con);
-			close_server(pool_connection_pool, i);
-		}
-	}
-}
-
-/*
- * Close the cached connections after CACHE_S idle seconds, or when another
- * process has requested it. A database with open connections can be neither
- * dropped nor used as a template.
- */
-void
-relay_close_unused(void)
-{
-	int			node = in_use_backend_id(pool_connection_pool);
-	ProcessInfo *me = pool_get_my_process_info();
-
-	if (node >= 0 && (me->flush_cache || time(NULL) - CONNECTION_SLOT(pool_connection_pool, node)->closetime > CACHE_S))
-	{
-		relay_close_servers();
-		update_pooled_connection_count();
-	}
-	me->flush_cache = false;
-}
-
-/*
- * Return whether the cache has a connection to exactly the backends that are
- * up, as a read/write-split session requires.
- */
-bool
-relay_has_all_servers(void)
-{
-	int			i;
-
-	for (i = 0; i < NUM_BACKENDS; i++)
-		if (!CONNECTION_SLOT(pool_connection_pool, i) != !VALID_BACKEND(i))
-			return false;
-	return true;
 }
 
 /*
@@ -318,12 +253,11 @@ get_int(const char *p)
 }
 
 /*
- * Read the backend's next message, outside the relay loop. Return false if the
- * connection closes, the message is malformed, or nothing arrives within
- * timeout_ms (-1 waits forever).
+ * Read the backend's next message during the login. Return false if the
+ * connection closes or the message is malformed.
  */
 static bool
-read_message(char *kind, char **body, int *len, int timeout_ms)
+read_message(char *kind, char **body, int *len)
 {
 	for (;;)
 	{
@@ -350,7 +284,7 @@ read_message(char *kind, char **body, int *len, int timeout_ms)
 		memmove(down.buf, down.buf + down.start, have);
 		down.start = 0;
 		down.end = have;
-		n = pool_ssl_pending(relay.server) ? 1 : poll(&fd, 1, timeout_ms);
+		n = pool_ssl_pending(relay.server) ? 1 : poll(&fd, 1, -1);
 		if (n < 0 && errno == EINTR)
 			continue;
 		if (n <= 0)
@@ -371,38 +305,6 @@ remember_parameter(char *body, int len)
 
 	if (value && value + 1 < body + len && body[len - 1] == '\0')
 		pool_add_param(&relay.server->params, body, value + 1);
-}
-
-/*
- * Run a statement on the backend connection while no client uses it. Return
- * whether it succeeded and left the session idle.
- */
-static bool
-run_command(const char *statement)
-{
-	int			size = strlen(statement) + 1;
-	bool		failed = false;
-	char		kind;
-	char	   *body;
-	int			len;
-
-	down.start = down.end = 0;
-	len = htonl(size + 4);
-	pool_write_noerror(relay.server, "Q", 1);
-	pool_write_noerror(relay.server, &len, sizeof(len));
-	pool_write_noerror(relay.server, (void *) statement, size);
-	if (pool_flush_it(relay.server) < 0)
-		return false;
-	while (read_message(&kind, &body, &len, TIMEOUT_MS))
-	{
-		if (kind == 'S')
-			remember_parameter(body, len);
-		else if (kind == 'E')
-			failed = true;
-		else if (kind == 'Z')
-			return !failed && *body == 'I';
-	}
-	return false;
 }
 
 static char *
@@ -438,56 +340,49 @@ send_password(const char *mechanism, const char *text, int len)
 }
 
 /*
- * Answer the backend's authentication request with the password from
- * pool_passwd. Return true once the backend has accepted the login.
+ * Return the request that must follow this one in a SCRAM exchange. Fail if the
+ * backend has sent another than the expected one: it could ask for the password
+ * itself, or skip the proof that it knows the role's verifier.
  */
-static bool
+static int
+next_scram_request(const char *body, int len, int expected)
+{
+	if (len < 4 || get_int(body) != expected)
+		ereport(ERROR,
+				(errmsg("DB node %d does not authenticate with SCRAM-SHA-256", relay.node)));
+	switch (expected)
+	{
+		case AUTH_REQ_SASL:
+			return AUTH_REQ_SASL_CONT;
+		case AUTH_REQ_SASL_CONT:
+			return AUTH_REQ_SASL_FIN;
+		case AUTH_REQ_SASL_FIN:
+			return AUTH_REQ_OK;
+	}
+	return AUTHENTICATED;
+}
+
+/*
+ * Answer a request of the backend's SCRAM exchange with the password from
+ * pool_passwd. A wrong signature of the backend raises an error.
+ */
+static void
 authenticate(char *body, int len, void **scram)
 {
-	char	   *password = stored_password(relay.client);
-	char	   *answer = NULL;
-	int			answer_len = 0;
-	bool		done = false,
+	bool		first = get_int(body) == AUTH_REQ_SASL;
+	char	   *answer;
+	int			answer_len;
+	bool		done,
 				success;
 
-	switch (get_int(body))
-	{
-		case AUTH_REQ_OK:
-			return true;
-		case AUTH_REQ_PASSWORD:
-			send_password(NULL, password, strlen(password) + 1);
-			return false;
-		case AUTH_REQ_MD5:
-			{
-				char		digest[2 * (MD5_PASSWD_LEN + 4)];
-
-				pool_md5_encrypt(password, relay.client->username, strlen(relay.client->username), digest);
-				memmove(digest + MD5_PASSWD_LEN + 4, digest, MD5_PASSWD_LEN + 1);
-				pool_md5_encrypt(digest + MD5_PASSWD_LEN + 4, body + 4, 4, digest + 3);
-				memcpy(digest, "md5", 3);
-				send_password(NULL, digest, strlen(digest) + 1);
-				return false;
-			}
-		case AUTH_REQ_SASL:
-			*scram = pg_fe_scram_init(relay.client->username, password);
-			pg_fe_scram_exchange(*scram, NULL, -1, &answer, &answer_len, &done, &success);
-			send_password(SCRAM_SHA_256_NAME, answer, answer_len);
-			return false;
-		case AUTH_REQ_SASL_CONT:
-		case AUTH_REQ_SASL_FIN:
-			{
-				char	   *challenge = pnstrdup(body + 4, len - 4);
-
-				if (*scram)
-					pg_fe_scram_exchange(*scram, challenge, len - 4, &answer, &answer_len, &done, &success);
-				if (answer)
-					send_password(NULL, answer, answer_len);
-				return false;
-			}
-	}
-	ereport(ERROR,
-			(errmsg("the server wants an authentication that pgpool does not know (%d)", get_int(body))));
-	return false;
+	if (first)
+		*scram = pg_fe_scram_init(relay.client->username, stored_password(relay.client));
+	pg_fe_scram_exchange(*scram, first ? NULL : pnstrdup(body + 4, len - 4), len - 4, &answer, &answer_len, &done, &success);
+	if (done && !success)
+		ereport(ERROR,
+				(errmsg("the SCRAM exchange with DB node %d has failed", relay.node)));
+	if (answer)
+		send_password(first ? SCRAM_SHA_256_NAME : NULL, answer, answer_len);
 }
 
 static void
@@ -536,22 +431,6 @@ forward_authentication(char *question, int len)
 }
 
 /*
- * Return whether to reconnect to the backend without TLS.
- *
- * A client that the backend authenticates binds its SCRAM login to pgpool's
- * certificate. That fails if the backend presents a different one. Without TLS
- * the backend offers no channel binding. This fallback is not allowed when
- * backend_ssl_ca_cert is set.
- */
-static bool
-channel_binding_would_fail(void)
-{
-	return !relay.client->frontend_authenticated && !*pool_config->backend_ssl_ca_cert &&
-		relay.client->ssl_active > 0 && relay.server->ssl_active > 0 &&
-		!pool_ssl_same_certificate(relay.client, relay.server);
-}
-
-/*
  * Make the main process and the agent see this session before it uses its
  * backend. Return false if a failover or a drain has come first.
  */
@@ -571,17 +450,16 @@ claim_server(void)
  * the backend's ErrorResponse, if any, is left in relay.body.
  */
 static bool
-open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
+open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp)
 {
 	MemoryContext old = CurrentMemoryContext;
 	POOL_CONNECTION_POOL_SLOT *slot;
 	ConnectionInfo *info = &pool->info[node];
 	int			fd;
-	int			i;
 	char		kind;
 	char	   *body;
 	int			len;
-	bool		authenticated = false;
+	int			expected = AUTH_REQ_SASL;
 	void	   *scram = NULL;
 
 	if (*BACKEND_INFO(node).backend_hostname == '/')
@@ -598,9 +476,8 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 	}
 
 	MemoryContextSwitchTo(TopMemoryContext);
-	i = in_use_backend_id(pool);
 	slot = palloc0(sizeof(POOL_CONNECTION_POOL_SLOT));
-	slot->sp = i >= 0 ? CONNECTION_SLOT(pool, i)->sp : StartupPacketCopy(sp);
+	slot->sp = StartupPacketCopy(sp);
 	slot->con = pool_open(fd, true);
 	pool_init_params(&slot->con->params);
 	slot->con->isbackend = 1;
@@ -610,29 +487,25 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 	MemoryContextSwitchTo(old);
 	relay.server = slot->con;
 	down.start = down.end = 0;
-	if (tls && !pool_ssl_connect(slot->con))
+	if (!pool_ssl_connect(slot->con))
 		return false;
-	if (channel_binding_would_fail())
-	{
-		close_server(pool, node);
-		pool->info[node].load_balancing_node = node;
-		pool->info[node].connected = true;
-		return open_server(pool, node, sp, false);
-	}
 	send_startup_packet(slot);
 
-	while (read_message(&kind, &body, &len, -1))
+	while (read_message(&kind, &body, &len))
 	{
 		switch (kind)
 		{
 			case 'R':
-				if (!relay.client->frontend_authenticated && get_int(body) != AUTH_REQ_OK)
-					forward_authentication(body, len);
-				else if (!authenticated && authenticate(body, len, &scram))
+				expected = next_scram_request(body, len, expected);
+				if (expected == AUTHENTICATED)
 				{
-					authenticated = relay.auth_started = true;
+					relay.auth_started = true;
 					send_to_client('R', "\0\0\0\0", 4);
 				}
+				else if (relay.client->frontend_authenticated)
+					authenticate(body, len, &scram);
+				else
+					forward_authentication(body, len);
 				break;
 			case 'S':
 				remember_parameter(body, len);
@@ -649,6 +522,8 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 				strlcpy(info->user, sp->user, sizeof(info->user));
 				break;
 			case 'Z':
+				if (expected != AUTHENTICATED)
+					return false;
 				slot->con->tstate = 'I';
 				if (scram)
 					pg_fe_scram_free(scram);
@@ -664,7 +539,7 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 				}
 				return false;
 			case 'N':
-				if (authenticated)
+				if (expected == AUTHENTICATED)
 					send_to_client('N', body, len);
 				break;
 		}
@@ -673,18 +548,7 @@ open_server(POOL_CONNECTION_POOL * pool, int node, StartupPacket *sp, bool tls)
 }
 
 /*
- * Return whether a cached connection is still open and has no unread data.
- */
-static bool
-is_quiet(POOL_CONNECTION * server)
-{
-	struct pollfd fd = {server->fd, POLLIN};
-
-	return server->len == 0 && poll(&fd, 1, 0) == 0;
-}
-
-/*
- * Choose a backend, and reuse a cached connection to it or log in.
+ * Choose a backend, and log in to it.
  */
 static bool
 try_servers(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
@@ -710,18 +574,7 @@ try_servers(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 		pool->info[node].client_connection_time = time(NULL);
 		pool_get_my_process_info()->reads_from = reads && node != REAL_PRIMARY_NODE_ID ? node + 1 : 0;
 
-		if (CONNECTION_SLOT(pool, node) && !is_quiet(CONNECTION(pool, node)))
-			close_server(pool, node);
-		if (CONNECTION_SLOT(pool, node))
-		{
-			if (!claim_server())
-				return false;
-			relay.server = CONNECTION(pool, node);
-			relay.cached = true;
-			send_to_client('R', "\0\0\0\0", 4);
-			return true;
-		}
-		if (open_server(pool, node, sp, true))
+		if (open_server(pool, node, sp))
 			return true;
 		if (CONNECTION_SLOT(pool, node))
 			close_server(pool, node);
@@ -761,7 +614,6 @@ find_server(POOL_CONNECTION_POOL * pool, StartupPacket *sp, bool reads)
 		/* the agent's probe must learn at once that no backend works */
 		if (relay.auth_started || is_refused_for_good() || (relay.monitors && !relay.overtaken))
 			goto refuse;
-		relay_close_servers();
 		if (!gate_wait(relay.client, &wait, reads, relay.overtaken))
 			goto refuse;
 		follow_failover();
@@ -986,33 +838,16 @@ advance_drain(void)
 /* ----------------------------------------------------------------- client */
 
 /*
- * Send the client ParameterStatus, BackendKeyData and ReadyForQuery. The
- * client gets a cancel key of its own, because earlier users of a cached
- * connection could otherwise cancel its statements.
+ * Send the client ParameterStatus, BackendKeyData and ReadyForQuery.
  */
 static void
-send_session_start(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
+send_session_start(POOL_CONNECTION_POOL * pool)
 {
 	POOL_CONNECTION_POOL_SLOT *slot = CONNECTION_SLOT(pool, relay.node);
 	ParamStatus *params = &relay.server->params;
 	ConnectionInfo *info = &pool->info[relay.node];
 	int			key[2];
 	int			i;
-
-	/*
-	 * A cached connection still has the application_name of its first client.
-	 * Names that need quoting never get another name's connection (see
-	 * startup_packets_match()). The backend reports the name as it has stored it.
-	 */
-	if (relay.cached && sp->application_name && !strpbrk(sp->application_name, "'\\"))
-	{
-		char		statement[256 + 2 * NAMEDATALEN];
-
-		snprintf(statement, sizeof(statement), "SET application_name TO '%.*s'", NAMEDATALEN, sp->application_name);
-		if (!run_command(statement))
-			ereport(ERROR,
-					(errmsg("the kept session has ended")));
-	}
 
 	for (i = 0; i < params->num; i++)
 	{
@@ -1023,9 +858,7 @@ send_session_start(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
 		pool_write(relay.client, params->names[i], strlen(params->names[i]) + 1);
 		pool_write(relay.client, params->values[i], strlen(params->values[i]) + 1);
 	}
-	do
-		pool_random(&info->client_key, sizeof(info->client_key));
-	while (!info->client_key);
+	info->client_key = slot->key;
 	info->counter++;
 	key[0] = slot->pid;
 	key[1] = info->client_key;
@@ -1104,97 +937,6 @@ answer_pgpool_command(char *query, int len)
 }
 
 /*
- * Tell all child processes to close their cached connections. A child with a
- * client, such as this one, does so after the client has disconnected.
- */
-void
-relay_flush_caches(void)
-{
-	int			i;
-
-	for (i = 0; i < pool_config->num_init_children; i++)
-		if (process_info[i].pid)
-		{
-			process_info[i].flush_cache = true;
-			if (process_info[i].status == WAIT_FOR_CONNECT)
-				kill(process_info[i].pid, SIGUSR2);
-		}
-}
-
-/*
- * Close the cached connections in all pooler pods if the query is DROP, CREATE
- * or ALTER DATABASE, which would wait for them.
- */
-static void
-flush_for_database_ddl(const char *query, int len)
-{
-	char		start[64];
-	char		verb[8];
-	char		object[10];
-
-	if (len <= 0 || !strchr("dDcCaA \t\r\n", *query))
-		return;
-	len = Min(len, sizeof(start) - 1);
-	memcpy(start, query, len);
-	start[len] = '\0';
-	if (sscanf(start, " %7s %9s", verb, object) != 2 || strcasecmp(object, "database") != 0 ||
-		(strcasecmp(verb, "drop") != 0 && strcasecmp(verb, "create") != 0 && strcasecmp(verb, "alter") != 0))
-		return;
-	relay_flush_caches();
-	flush_other_pools();
-}
-
-/*
- * Return whether a statement may leave state that DISCARD ALL does not remove:
- *
- * - a custom parameter (with a dot in its name), for which current_setting()
- *   would return an empty string instead of NULL
- * - the seed of random()
- * - a dblink connection
- */
-static bool
-survives_reset(const char *p, int len)
-{
-	const char *end = p + len;
-
-	for (; end - p > 6; p++)
-	{
-		const char *name;
-
-		if (end - p >= 14 && strncasecmp(p, "dblink_connect", 14) == 0)
-			return true;
-		if ((*p | 0x20) != 's' || strncasecmp(p, "set", 3) != 0)
-			continue;
-		name = p + 3;
-		if (end - name >= 4 && strncasecmp(name, "seed", 4) == 0)
-			return true;
-		if (end - name > 8 && strncasecmp(name, "_config", 7) == 0)
-		{
-			/* a name that is passed as a parameter ($1) could be any name */
-			for (name += 7; name < end && *name && *name != ','; name++)
-				if (*name == '.' || *name == '$')
-					return true;
-			continue;
-		}
-		if (!isspace((unsigned char) *name))
-			continue;
-		do
-		{
-			while (name < end && isspace((unsigned char) *name))
-				name++;
-			p = name;
-			while (name < end && (isalnum((unsigned char) *name) || *name == '_' || *name == '"'))
-				name++;
-		} while ((name - p == 5 && strncasecmp(p, "local", 5) == 0) ||
-				 (name - p == 7 && strncasecmp(p, "session", 7) == 0));
-		if ((name < end && *name == '.') || (name - p == 4 && strncasecmp(p, "seed", 4) == 0))
-			return true;
-		p--;
-	}
-	return false;
-}
-
-/*
  * Track the client's messages. Return how many of these bytes to forward now;
  * the caller holds back the rest. Return -1 if pgpool has answered the query
  * itself.
@@ -1207,7 +949,6 @@ track_client(char *p, int len)
 	while (at < len)
 	{
 		int			size;
-		char	   *query;
 
 		if (relay.up_rest > 0)
 		{
@@ -1242,9 +983,6 @@ track_client(char *p, int len)
 				if (relay.awaited == 0 && !relay.unsynced && at == 0 && len == size + 1 &&
 					relay.server->tstate == 'I' && answer_pgpool_command(p + HEADER, size - 4))
 					return -1;
-				query = p + at + HEADER;
-				flush_for_database_ddl(query, Min(size - 4, p + len - query));
-				relay.tainted |= survives_reset(query, Min(size - 4, p + len - query));
 				/* fallthrough */
 			case 'F':
 			case 'S':
@@ -1254,14 +992,6 @@ track_client(char *p, int len)
 				set_process_status(COMMAND_EXECUTE);
 				break;
 			case 'P':
-				/* the query text follows the statement name */
-				query = memchr(p + at + HEADER, 0, len - at - HEADER);
-				if (query++)
-				{
-					flush_for_database_ddl(query, p + len - query);
-					relay.tainted |= survives_reset(query, p + Min(len, at + 1 + size) - query);
-				}
-				/* fallthrough */
 			case 'B':
 			case 'D':
 			case 'E':
@@ -1277,8 +1007,7 @@ track_client(char *p, int len)
 }
 
 /*
- * Track the backend's messages: its transaction state, and its parameters,
- * which are replayed to the next client of this connection.
+ * Track the backend's messages, for its transaction state and for a drain.
  */
 static void
 track_server(char *p, int len)
@@ -1298,7 +1027,7 @@ track_server(char *p, int len)
 		else
 		{
 			n = Min(relay.down_rest, len);
-			if ((relay.head[0] == 'Z' || relay.head[0] == 'S' || relay.head[0] == 'C' ||
+			if ((relay.head[0] == 'Z' || relay.head[0] == 'C' ||
 				 (relay.head[0] == 'D' && get_int(relay.head + 1) <= 14)) &&
 				relay.body_len + n <= SHORT)
 			{
@@ -1317,24 +1046,8 @@ track_server(char *p, int len)
 		{
 			relay.awaited--;
 			relay.server->tstate = relay.body[0];
-			if (relay.altered && relay.body[0] == 'I')
-			{
-				/*
-				 * cached connections still have the old role or database
-				 * settings
-				 */
-				relay.altered = false;
-				relay.tainted = true;
-				relay_flush_caches();
-				flush_other_pools();
-			}
 			set_process_status(relay.awaited > 0 ? COMMAND_EXECUTE : relay.body[0] == 'I' ? IDLE : IDLE_IN_TRANS);
 		}
-		else if (relay.head[0] == 'S')
-			remember_parameter(relay.body, relay.body_len);
-		else if (relay.head[0] == 'C' && relay.body_len > 0 && relay.body[relay.body_len - 1] == '\0' &&
-				 (strcmp(relay.body, "ALTER ROLE") == 0 || strcmp(relay.body, "ALTER DATABASE") == 0))
-			relay.altered = true;
 		else if (relay.head[0] == 'G' && relay.last_request == 'S' && relay.awaited == 1)
 		{
 			/*
@@ -1355,41 +1068,26 @@ track_server(char *p, int len)
 bool
 relay_cancel(CancelPacket * request)
 {
-	CancelPacket real = *request;
-	ConnectionInfo *info = NULL;
-	volatile int *cancelling = NULL;
 	int			child = -1;
 	POOL_CONNECTION *con;
 	struct pollfd fd = {-1, POLLIN};
-	int			size = htonl(sizeof(size) + sizeof(real));
+	int			size = htonl(sizeof(size) + sizeof(*request));
 	int			node = -1;
 	int			i;
 
 	for (i = 0; i < pool_config->num_init_children * NUM_BACKENDS && node < 0; i++)
 	{
-		info = pool_coninfo(i / NUM_BACKENDS, 0, i % NUM_BACKENDS);
+		ConnectionInfo *info = pool_coninfo(i / NUM_BACKENDS, 0, i % NUM_BACKENDS);
+
 		if (info->client_key && info->client_key == request->key && info->pid == request->pid)
 		{
 			node = i % NUM_BACKENDS;
 			child = i / NUM_BACKENDS;
-			cancelling = &process_info[child].cancelling;
 		}
 	}
 	if (node < 0)
 		return false;
 
-	/*
-	 * The client may be disconnecting. Count the request first and then check
-	 * the key again: either we see that the key is gone, or cache_or_close() sees
-	 * the count and does not cache the connection.
-	 */
-	real.key = info->key;
-	__sync_fetch_and_add(cancelling, 1);
-	if (info->client_key != request->key)
-	{
-		__sync_fetch_and_sub(cancelling, 1);
-		return true;
-	}
 	/* the backend cannot cancel a statement that it has not received */
 	if (gate_is_raised(GATE_PAUSE))
 	{
@@ -1406,7 +1104,7 @@ relay_cancel(CancelPacket * request)
 		con = pool_open(fd.fd, true);
 		con->isbackend = 1;
 		pool_write_noerror(con, &size, sizeof(size));
-		pool_write_noerror(con, &real, sizeof(real));
+		pool_write_noerror(con, request, sizeof(*request));
 		/*
 		 * wait until the backend closes, which tells the client that it is
 		 * done
@@ -1415,7 +1113,6 @@ relay_cancel(CancelPacket * request)
 			(void) poll(&fd, 1, TIMEOUT_MS);
 		pool_close(con);
 	}
-	__sync_fetch_and_sub(cancelling, 1);
 	return true;
 }
 
@@ -1544,9 +1241,7 @@ relay_loop(void)
 	gate_defer_wakeups(&before);
 	for (;;)
 	{
-		struct pollfd fds[MAX_NUM_BACKENDS + 4];
-		int			nodes[MAX_NUM_BACKENDS];
-		int			others = 0;
+		struct pollfd fds[4];
 		bool		listening;
 		bool		more;
 		bool		cancelled = is_held_statement_cancelled();
@@ -1592,15 +1287,8 @@ relay_loop(void)
 		fds[2].fd = relay.exempt || !relay.as_primary || relay.closing ? -1 : gate_fd(relay.draining_since ? GATE_OPEN : GATE_PAUSE);
 		fds[3].fd = relay.exempt || relay.closing ? -1 : gate_fd(GATE_CLOSE);
 		fds[2].events = fds[3].events = POLLIN;
-		for (i = 0; i < NUM_BACKENDS; i++)
-			if (i != relay.node && CONNECTION_SLOT(relay.pool, i))
-			{
-				fds[4 + others].fd = CONNECTION(relay.pool, i)->fd;
-				fds[4 + others].events = POLLIN;
-				nodes[others++] = i;
-			}
 
-		i = gate_poll(fds, 4 + others, more ? 0 : relay.gone || ended ? TIMEOUT_MS : drain_ms, &before);
+		i = gate_poll(fds, lengthof(fds), more ? 0 : relay.gone || ended ? TIMEOUT_MS : drain_ms, &before);
 		if (i < 0 && errno == EINTR)
 			continue;
 		if (i < 0 || (i == 0 && !more && (relay.gone || ended)))
@@ -1609,10 +1297,6 @@ relay_loop(void)
 			break;
 		}
 
-		/* a cached connection to another backend was closed */
-		for (i = 0; i < others; i++)
-			if (fds[4 + i].revents)
-				close_server(relay.pool, nodes[i]);
 		if (fds[2].revents || fds[3].revents)
 			read_drain_flags();
 
@@ -1676,35 +1360,6 @@ mark_disconnected(POOL_CONNECTION_POOL * pool)
 }
 
 /*
- * Reset the backend connection and cache it, or else close it.
- */
-static void
-cache_or_close(StartupPacket *sp)
-{
-	POOL_CONNECTION_POOL *pool = relay.pool;
-	int			i;
-
-	/* a cancel request in flight would hit the next client's statement */
-	__sync_synchronize();
-	if (pool_get_my_process_info()->cancelling > 0)
-		relay.broken = true;
-
-	/* a cached connection would block CREATE DATABASE from these templates */
-	if (!is_idle() || relay.tainted || !pool_config->connection_cache || strcmp(sp->database, "template0") == 0 ||
-		strcmp(sp->database, "template1") == 0 || strcmp(sp->database, "postgres") == 0 ||
-		!run_command("DISCARD ALL"))
-	{
-		if (relay.up_rest == 0)
-			send_terminate(relay.server);
-		close_server(pool, relay.node);
-	}
-	for (i = 0; i < NUM_BACKENDS; i++)
-		if (CONNECTION_SLOT(pool, i))
-			CONNECTION_SLOT(pool, i)->closetime = time(NULL);
-	update_pooled_connection_count();
-}
-
-/*
  * Take over the bytes that pgpool has already read from the client after the
  * login, and prepare a TLS connection for non-blocking use.
  */
@@ -1726,62 +1381,6 @@ take_over_client(void)
 }
 
 /*
- * Return whether two clients may share a cached connection as far as
- * application_name goes: the names are equal, or both are routing names from
- * app_name_redirect_preference_list, between which an application alternates.
- */
-static bool
-names_match(StartupPacket *one, StartupPacket *other)
-{
-	char	   *a = one->application_name;
-	char	   *b = other->application_name;
-
-	if (!a || !b)
-		return a == b;
-	return strcmp(a, b) == 0 ||
-		(pool_config->redirect_app_names && *a && *b &&
-		 regex_array_match(pool_config->redirect_app_names, a) >= 0 &&
-		 regex_array_match(pool_config->redirect_app_names, b) >= 0);
-}
-
-/*
- * Assign the cached connections to this client, or close them if they do not
- * match its startup packet.
- */
-static void
-adopt_cache(POOL_CONNECTION_POOL * pool, StartupPacket *sp)
-{
-	int			cached = in_use_backend_id(pool);
-	MemoryContext old;
-	StartupPacket *copy;
-	int			i;
-
-	/*
-	 * RESET and DISCARD ALL restore the application_name of the original
-	 * startup packet, so that name must match this client's.
-	 */
-	if (cached >= 0 && (pool_get_my_process_info()->flush_cache ||
-					  !CONNECTION_SLOT(pool, cached)->sp || !startup_packets_match(sp, CONNECTION_SLOT(pool, cached)->sp) ||
-					  !names_match(sp, CONNECTION_SLOT(pool, cached)->sp)))
-	{
-		relay_close_servers();
-		cached = -1;
-	}
-	if (cached < 0)
-		return;
-	old = MemoryContextSwitchTo(TopMemoryContext);
-	copy = StartupPacketCopy(sp);
-	MemoryContextSwitchTo(old);
-	pool_free_startup_packet(CONNECTION_SLOT(pool, cached)->sp);
-	for (i = 0; i < NUM_BACKENDS; i++)
-		if (CONNECTION_SLOT(pool, i))
-		{
-			CONNECTION_SLOT(pool, i)->sp = copy;
-			CONNECTION_SLOT(pool, i)->closetime = 0;
-		}
-}
-
-/*
  * Serve a client until it disconnects. "reads" is true on read_port.
  */
 void
@@ -1799,17 +1398,10 @@ relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
 
 	PG_TRY();
 	{
-		/* only a client whose password pgpool has checked may use the cache */
-		if (!client->frontend_authenticated)
-		{
-			relay_close_servers();
-			relay.tainted = true;
-		}
-		adopt_cache(pool, sp);
 		if (find_server(pool, sp, reads))
 		{
 			mark_busy();
-			send_session_start(pool, sp);
+			send_session_start(pool);
 			/* a pool does not check a connection that it has just opened */
 			relay.checked = true;
 			relay.answered_at = monotonic_ms();
@@ -1826,17 +1418,12 @@ relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
 			take_over_client();
 			socket_set_nonblock(relay.server->fd);
 			relay_loop();
-			socket_unset_nonblock(relay.server->fd);
-			relay.server->no_forward = 0;
-			mark_disconnected(pool);
-			release_client();
-			cache_or_close(sp);
+			if (relay.up_rest == 0)
+				send_terminate(relay.server);
+			close_server(pool, relay.node);
 		}
-		else
-		{
-			mark_disconnected(pool);
-			release_client();
-		}
+		mark_disconnected(pool);
+		release_client();
 	}
 	PG_CATCH();
 	{
