@@ -135,7 +135,7 @@ def _end(invocation: Invocation, args: argparse.Namespace) -> int:
         raise StepFailed(f"{name} was not terminated: {why}")
     if not args.yes:
         _confirm(session)
-        # pgpool gives a connection to the next client when the first has left.
+        # The pgpool of earlier releases gives a connection to the next client when the first has left.
         if (
             session.origin.via == "pgpool"
             and (now := _find(instance, pods, args.end))

@@ -1,4 +1,7 @@
-"""Maintain the SQL functions and the roles with which PgBouncer's `auth_query` gets a role's SCRAM verifier."""
+"""Maintain the SQL functions and the roles with which PgBouncer's `auth_query` gets a role's SCRAM verifier.
+
+One more function shows the pooler agents when pg_hba.conf has changed.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ AND coalesce(rolvaliduntil > now(), true)
 """
 """The function's body. It omits superusers, so that a client that logs in as `monitor` cannot read their verifiers."""
 IS_KEPT = """
-SELECT FROM pg_proc WHERE oid = to_regprocedure('kube_flask.pool_login(name)') AND prosrc = %s
+SELECT FROM pg_proc WHERE oid = to_regprocedure(%s) AND prosrc = %s
 AND has_schema_privilege('monitor', pronamespace, 'USAGE')
 AND has_function_privilege('monitor', oid, 'EXECUTE') AND NOT has_function_privilege('public', oid, 'EXECUTE')
 """
@@ -33,6 +36,13 @@ GRANT USAGE ON SCHEMA kube_flask TO monitor;
 GRANT EXECUTE ON FUNCTION kube_flask.pool_login(name) TO monitor
 """
 """These statements run as one transaction, so that PUBLIC can never execute the function."""
+HBA_BODY = "SELECT modification FROM pg_stat_file(current_setting('hba_file'))"
+CREATE_HBA = """
+CREATE OR REPLACE FUNCTION kube_flask.hba_modified() RETURNS timestamptz
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %s;
+REVOKE ALL ON FUNCTION kube_flask.hba_modified() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION kube_flask.hba_modified() TO monitor
+"""
 LOOKUP_BODY = """
 SELECT * FROM kube_flask.pool_login(who) WHERE EXISTS (
     SELECT FROM pg_authid caller JOIN pg_authid monitor USING (rolpassword)
@@ -93,9 +103,10 @@ def keep_lookup_roles(
 
 def keep_pool_login(cursor: psycopg2.extensions.cursor) -> None:
     """Create or repair the functions in the platform's own database. Raises psycopg2.Error."""
-    cursor.execute(IS_KEPT, (BODY,))
-    if not cursor.rowcount:
-        cursor.execute(CREATE, (BODY,))
+    for name, create, body in (("pool_login(name)", CREATE, BODY), ("hba_modified()", CREATE_HBA, HBA_BODY)):
+        cursor.execute(IS_KEPT, (f"kube_flask.{name}", body))
+        if not cursor.rowcount:
+            cursor.execute(create, (body,))
     cursor.execute("SELECT FROM pg_roles WHERE rolname = %s", (LOOKUP,))
     if not cursor.rowcount:
         return

@@ -27,30 +27,39 @@ TRUSTED_S = 1.5
 
 # The snapshot changes with every commit that wrote something, so no digest has to be read while it stays the same.
 ACTIVITY = f"""
-SELECT pg_current_snapshot()::text || current_setting('TimeZone'),
+SELECT pg_current_snapshot()::text || current_setting('TimeZone')
+       || pg_stat_get_tuples_deleted('pg_auth_members'::regclass),
+       extract(epoch FROM pg_conf_load_time())::float8,
        (SELECT coalesce(json_agg(json_build_array(datname, pid, virtualtransaction)), '[]')
         FROM ({DATABASE_LOCKS}) AS locks)
 """
 # LOGIN, VALID UNTIL and passwords are left out: `auth_query` checks them for each new client, and recycling would
 # disconnect the role's open clients, which PostgreSQL does not do. Memberships count for every database, because a role
 # may have CONNECT through any chain of them. PgBouncer caches the server's time zone for its clients.
+# A right may be given, used and taken away between two readings. So the digests have the rows' xmin, and the count of
+# deleted memberships. pg_hba.conf refers to groups by name. to_jsonb() also works where a column does not exist yet.
 LOGIN_STATE = """
-WITH settings AS (SELECT setdatabase, setrole, hashtextextended(s::text, 0) AS hash FROM pg_db_role_setting s),
+WITH settings AS (SELECT setdatabase, setrole, hashtextextended(ROW(s, xmin)::text, 0) AS hash
+                  FROM pg_db_role_setting s),
      by_database AS (SELECT setdatabase AS oid, sum(hash) FROM settings WHERE setrole = 0 GROUP BY 1),
      by_role AS (SELECT setrole AS oid, sum(hash) FROM settings GROUP BY 1)
-SELECT (SELECT json_object_agg(datname, md5(ROW(oid, datdba, datacl, datallowconn, datconnlimit, sum)::text))
-        FROM pg_database LEFT JOIN by_database USING (oid)),
+SELECT (SELECT json_object_agg(datname, md5(ROW(oid, d.xmin, sum)::text))
+        FROM pg_database d LEFT JOIN by_database USING (oid)),
        (SELECT json_object_agg(rolname, md5(ROW(oid, rolsuper, rolinherit, rolconnlimit, sum)::text))
         FROM pg_roles LEFT JOIN by_role USING (oid)),
        ARRAY(SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit = -1),
        ARRAY(SELECT datname::text FROM pg_database WHERE has_database_privilege(oid, 'CONNECT')),
        ARRAY(SELECT rolname::text FROM pg_roles WHERE rolcanlogin AND rolconnlimit = -1),
        md5(ROW((SELECT sum FROM by_database WHERE oid = 0), current_setting('TimeZone'),
-               (SELECT sum(hashtextextended(m::text, 0)) FROM pg_auth_members m))::text),
+               pg_stat_get_tuples_deleted('pg_auth_members'::regclass),
+               (SELECT sum(hashtextextended(ROW(m, xmin, pg_get_userbyid(roleid))::text, 0))
+                FROM pg_auth_members m))::text),
        ARRAY(SELECT datname::text FROM pg_database LEFT JOIN by_database USING (oid)
              WHERE datacl IS NULL AND datallowconn AND datconnlimit = -1 AND sum IS NULL),
        ARRAY(SELECT rolname::text FROM pg_roles LEFT JOIN by_role USING (oid)
-             WHERE NOT rolsuper AND rolinherit AND rolconnlimit = -1 AND sum IS NULL)
+             WHERE NOT rolsuper AND rolinherit AND rolconnlimit = -1 AND sum IS NULL),
+       ARRAY(SELECT rolname::text FROM pg_roles WHERE rolconnlimit = 0),
+       ARRAY(SELECT datname::text FROM pg_database d WHERE to_jsonb(d) @> '{"dathasloginevt": true}')
 """
 # Users' objects have OIDs from 16384. The digest ignores temporary objects, indexes, TRUNCATE and VACUUM, which are
 # frequent and change no statement's types. The last column tells whether only few connection slots are free.
@@ -84,6 +93,8 @@ class LoginState:
     open_to_monitor: the databases on which `monitor` has CONNECT.
     common: a digest of what applies to all logins.
     default_databases, default_roles: those without settings, limits or privileges of their own.
+    closed_roles: those whose connection limit is 0.
+    with_login_trigger: the databases that have an `ON login` trigger.
     """
 
     databases: Mapping[str, str] = field(default_factory=dict)
@@ -94,6 +105,8 @@ class LoginState:
     common: str = ""
     default_databases: list[str] = field(default_factory=list)
     default_roles: list[str] = field(default_factory=list)
+    closed_roles: list[str] = field(default_factory=list)
+    with_login_trigger: list[str] = field(default_factory=list)
 
     def differs(self, earlier: LoginState, database: str, role: str) -> bool:
         """Return whether a login of this role to this database may have had another result since the earlier state."""

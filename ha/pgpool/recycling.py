@@ -1,10 +1,14 @@
 """Recycle PgBouncer's server connections when the server has changed in a way that they would not notice.
 
-One session with the primary detects changes of roles and databases. A schema change matters only to prepared
-statements, and is visible only inside its database. So a database with many server connections that hold prepared
-statements gets a schema watch, which is one more session. In the other databases, such server connections are recycled
-GAP_S after any commit. A short `server_lifetime` would cost a busy pool throughput all the time, and would leave
-PgBouncer's cached login response as it is.
+After a recycling, PgBouncer completes no client's login before PostgreSQL has accepted a new server connection of that
+role. So PostgreSQL decides, and the agent only has to notice that the decision may have changed. One session with the
+primary detects changes of roles, databases and pg_hba.conf. A login trigger may change its decision at any time, so the
+server connections of its database are recycled each GAP_S.
+
+A schema change matters only to prepared statements, and is visible only inside its database. So a database with many
+server connections that hold prepared statements gets a schema watch, which is one more session. In the other databases,
+such server connections are recycled GAP_S after any commit. A short `server_lifetime` would cost a busy pool throughput
+all the time, and would leave PgBouncer's cached login response as it is.
 
 PostgreSQL refuses to drop, rename or copy a database that has sessions, and server connections stand for PgBouncer's
 clients in that check. So while such a statement waits, they are closed if the database has no clients, and are not
@@ -17,11 +21,13 @@ import logging
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 from ha.base.settings import Settings
 from ha.pgpool.catalog_digests import ACTIVITY, LOGIN_STATE, LoginState, SchemaWatch
+from ha.pgpool.login_rules import HbaWatch, VerifierWatch
 from ha.pgpool.pgbouncer_control import PooledPort, Upstream
 from ha.pgpool.pgbouncer_process import CONSOLE
 from ha.pgpool.servers import as_pool_agent
@@ -84,6 +90,7 @@ class Recycler:
     ) -> None:
         self._settings, self._pooled, self._passwords = settings, pooled, passwords
         self._session, self._state = SqlSession(), LoginState()
+        self._hba, self._verifiers = HbaWatch(), VerifierWatch()
         self._snapshot = ""
         self._asked_at = self._retry_at = -math.inf
         self._upstream: Upstream | None = None
@@ -118,12 +125,13 @@ class Recycler:
         upstream, now = self._pooled.upstream, time.monotonic()
         if upstream is None or self._pooled.is_held or not self._pooled.pgbouncer.running:
             return IDLE_S
-        servers = [row for row in self._show("SERVERS") if not row["close_needed"] and row["state"] != "new"]
+        servers = self._servers()
         prepared = Counter(row["database"] for row in servers if row["prepared_statements"])
         is_busy = prepared or self._watches or self._changed or self._locks
         if now >= self._retry_at and (is_busy or now - self._asked_at >= ACTIVITY_S):
             self._read_primary(upstream, now)
-        if not (prepared or self._watches or self._changed):
+        triggered = {row["database"] for row in servers}.intersection(self._state.with_login_trigger)
+        if not (prepared or triggered or self._watches or self._changed):
             self._suspected_at.clear()
             return BUSY_S if self._locks else IDLE_S
         clients = {row["database"] for row in self._show("POOLS") if row["cl_active"] + row["cl_waiting"]}
@@ -137,9 +145,8 @@ class Recycler:
         self._changed.update(
             name for name, one in self._watches.items() if one.has_changed(self._snapshot, now)
         )
-        self._suspected_at = {
-            name: self._suspected_at.get(name, now) for name in prepared if self._is_suspect(name, now)
-        }
+        suspects = triggered | {name for name in prepared if self._is_suspect(name, now)}
+        self._suspected_at = {name: self._suspected_at.get(name, now) for name in suspects}
         self._recycle_due(clients, now)
         return BUSY_S
 
@@ -153,18 +160,30 @@ class Recycler:
             if row["database"] not in (HOME, CONSOLE) and not is_on_source(row["database"])
         ]
 
+    def _servers(self) -> list[Row]:
+        """Return the server connections that PgBouncer may give to a client."""
+        return [row for row in self._show("SERVERS") if not row["close_needed"] and row["state"] != "new"]
+
+    def _mark_roles(self, roles: Collection[str]) -> None:
+        """Have the databases recycled in which these roles have server connections."""
+        self._changed.update(row["database"] for row in self._servers() if row["user"] in roles)
+
     def _dsn(self, upstream: Upstream) -> dict[str, Any]:
         host = self._settings.member(upstream.name).host
         return as_pool_agent(self._settings) | {"host": host, "hostaddr": upstream.address}
 
     def _read_primary(self, upstream: Upstream, now: float) -> None:
-        dsn, self._asked_at = self._dsn(upstream), now
+        ask, self._asked_at = partial(self._session.ask, within_s=QUERY_S, **self._dsn(upstream)), now
         try:
-            snapshot, locks = self._session.ask(ACTIVITY, within_s=QUERY_S, **dsn)
+            snapshot, loaded_at, locks = ask(ACTIVITY)
             self._update_locks({DatabaseLock(*row) for row in locks})
+            if self._hba.has_changed(loaded_at, ask):
+                self._changed.update(row["database"] for row in self._show("POOLS"))
+            if outdated := self._verifiers.outdated(self._pooled.pgbouncer.redirects.passwords, ask):
+                self._mark_roles(outdated)
             if snapshot == self._snapshot:
                 return
-            state = LoginState(*self._session.ask(LOGIN_STATE, within_s=QUERY_S, **dsn))
+            state = LoginState(*ask(LOGIN_STATE))
         except QueryFailed as error:
             # The digests are compared when the primary answers again, so no change is lost.
             if error.ended:
@@ -172,6 +191,9 @@ class Recycler:
                 self._retry_at = now + GAP_S
                 self._update_locks(set())
             return
+        # pg_roles has no xmin, so a role's digest misses a limit that was lifted and set again between two readings.
+        if state.closed_roles:
+            self._mark_roles(state.closed_roles)
         if state != self._state:
             pools = {(row["database"], row["user"]) for row in self._show("POOLS")}
             self._changed.update(name for name, role in pools if state.differs(self._state, name, role))

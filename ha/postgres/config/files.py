@@ -78,7 +78,10 @@ def render_config(
     # Write pg_hba.conf first. Otherwise a reload between the writes could make PostgreSQL report kube_flask.open = 'on'
     # (clients are accepted) while pg_hba.conf still rejects them.
     for name in ("pg_hba.conf", "kube-flask.conf", "pg_ident.conf"):
-        put(run / name, fill(name, **values))
+        # The pooler agents replace PgBouncer's server connections when pg_hba.conf has a new modification time.
+        file, text = run / name, fill(name, **values).encode()
+        if not file.exists() or file.read_bytes() != text:
+            put(file, text)
     keep_passfile(settings)
     render_repmgr_config(settings)
 
