@@ -20,7 +20,7 @@ from ha.tests.local_postgres import rows
 from ha.tests.waiting import until
 
 pytestmark = pytest.mark.full
-WITHIN_S = 5
+WITHIN_S, REPEATS = 5, 4
 NUMBERS = itertools.count()
 ROLE, DATABASE = "ALTER ROLE {0} ", "ALTER DATABASE {0} "
 GROUP_ONLY = "hba: host all +{0}_group all scram-sha-256\nhost all {0} all reject"
@@ -141,7 +141,13 @@ class Installation:
     def settle(self):
         """Let the recycler apply the changes so far, so that they cannot hide a later one that it misses."""
         self.within(recycling.ACTIVITY_S + recycling.IDLE_S)
-        assert self.within(WITHIN_S, lambda: not self._recycler._changed)
+        recycler = self._recycler
+
+        def is_current():
+            [(snapshot,)] = self.server.query("SELECT pg_current_snapshot()::text")
+            return recycler._snapshot.startswith(snapshot) and not recycler._changed
+
+        assert self.within(2 * WITHIN_S, is_current)
 
 
 @pytest.fixture
@@ -153,9 +159,12 @@ def one(shop, monkeypatch):  # noqa: F811
 def check_lockout(one, preparation, lockout, reversal):
     one.change(preparation)
     one.settle()
-    assert one.admitting() == one.routes.keys()
+    # Repeated, so that a connection that any child process of pgpool had cached would be used.
+    for _ in range(REPEATS):
+        assert one.admitting() == one.routes.keys()
     one.change(lockout)
-    assert one.admitting() <= {"PgBouncer"}
+    for _ in range(REPEATS):
+        assert one.admitting() <= {"PgBouncer"}
     assert one.within(WITHIN_S, lambda: not one.admitting())
     if reversal:
         # The recycler sees nothing of the time in which the role may log in again.
