@@ -26,9 +26,10 @@ TRUSTED_S = 1.5
 """A schema watch whose digest may have been outdated for this long no longer counts."""
 
 # The snapshot changes with every commit that wrote something, so no digest has to be read while it stays the same.
+# Only the count of deleted memberships shows one that was granted and revoked between two readings.
 ACTIVITY = f"""
-SELECT pg_current_snapshot()::text || current_setting('TimeZone')
-       || pg_stat_get_tuples_deleted('pg_auth_members'::regclass),
+SELECT pg_current_snapshot()::text || current_setting('TimeZone'),
+       pg_stat_get_tuples_deleted('pg_auth_members'::regclass),
        extract(epoch FROM pg_conf_load_time())::float8,
        (SELECT coalesce(json_agg(json_build_array(datname, pid, virtualtransaction)), '[]')
         FROM ({DATABASE_LOCKS}) AS locks)
@@ -36,8 +37,8 @@ SELECT pg_current_snapshot()::text || current_setting('TimeZone')
 # LOGIN, VALID UNTIL and passwords are left out: `auth_query` checks them for each new client, and recycling would
 # disconnect the role's open clients, which PostgreSQL does not do. Memberships count for every database, because a role
 # may have CONNECT through any chain of them. PgBouncer caches the server's time zone for its clients.
-# A right may be given, used and taken away between two readings. So the digests have the rows' xmin, and the count of
-# deleted memberships. pg_hba.conf refers to groups by name. to_jsonb() also works where a column does not exist yet.
+# A right may be given, used and taken away between two readings. So the digests have the rows' xmin.
+# pg_hba.conf refers to groups by name. to_jsonb() also works where a column does not exist yet.
 LOGIN_STATE = """
 WITH settings AS (SELECT setdatabase, setrole, hashtextextended(ROW(s, xmin)::text, 0) AS hash
                   FROM pg_db_role_setting s),
@@ -51,7 +52,6 @@ SELECT (SELECT json_object_agg(datname, md5(ROW(oid, d.xmin, sum)::text))
        ARRAY(SELECT datname::text FROM pg_database WHERE has_database_privilege(oid, 'CONNECT')),
        ARRAY(SELECT rolname::text FROM pg_roles WHERE rolcanlogin AND rolconnlimit = -1),
        md5(ROW((SELECT sum FROM by_database WHERE oid = 0), current_setting('TimeZone'),
-               pg_stat_get_tuples_deleted('pg_auth_members'::regclass),
                (SELECT sum(hashtextextended(ROW(m, xmin, pg_get_userbyid(roleid))::text, 0))
                 FROM pg_auth_members m))::text),
        ARRAY(SELECT datname::text FROM pg_database LEFT JOIN by_database USING (oid)

@@ -22,7 +22,6 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
-from functools import partial
 from typing import Any, NamedTuple
 
 from ha.base.settings import Settings
@@ -92,6 +91,8 @@ class Recycler:
         self._session, self._state = SqlSession(), LoginState()
         self._hba, self._verifiers = HbaWatch(), VerifierWatch()
         self._snapshot = ""
+        self._revoked: int | None = None
+        """The primary's count of deleted memberships."""
         self._asked_at = self._retry_at = -math.inf
         self._upstream: Upstream | None = None
         self._locks = set[DatabaseLock]()
@@ -173,12 +174,17 @@ class Recycler:
         return as_pool_agent(self._settings) | {"host": host, "hostaddr": upstream.address}
 
     def _read_primary(self, upstream: Upstream, now: float) -> None:
-        ask, self._asked_at = partial(self._session.ask, within_s=QUERY_S, **self._dsn(upstream)), now
+        dsn, self._asked_at = self._dsn(upstream), now
+
+        def ask(query: str) -> tuple[Any, ...]:
+            return self._session.ask(query, within_s=QUERY_S, **dsn)
+
         try:
-            snapshot, loaded_at, locks = ask(ACTIVITY)
+            snapshot, revoked, loaded_at, locks = ask(ACTIVITY)
             self._update_locks({DatabaseLock(*row) for row in locks})
-            if self._hba.has_changed(loaded_at, ask):
+            if self._hba.has_changed(loaded_at, ask) or self._revoked not in (None, revoked):
                 self._changed.update(row["database"] for row in self._show("POOLS"))
+            self._revoked = revoked
             if outdated := self._verifiers.outdated(self._pooled.pgbouncer.redirects.passwords, ask):
                 self._mark_roles(outdated)
             if snapshot == self._snapshot:

@@ -79,8 +79,8 @@ def render_config(
     # (clients are accepted) while pg_hba.conf still rejects them.
     for name in ("pg_hba.conf", "kube-flask.conf", "pg_ident.conf"):
         # The pooler agents replace PgBouncer's server connections when pg_hba.conf has a new modification time.
-        file, text = run / name, fill(name, **values).encode()
-        if not file.exists() or file.read_bytes() != text:
+        file, text = run / name, fill(name, **values)
+        if not file.exists() or file.read_bytes() != text.encode():
             put(file, text)
     keep_passfile(settings)
     render_repmgr_config(settings)
