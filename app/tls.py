@@ -42,7 +42,7 @@ def _marked_copy(pem: bytes) -> str:
 
 @dataclass(frozen=True)
 class Tls:
-    """libpq's `sslmode`, and the CA file that the verifying modes use."""
+    """libpq's `sslmode`, and the CA file. Any mode but `disable`, which is for local development, verifies."""
 
     mode: str = "disable"
     ca_file: str = ""
@@ -53,21 +53,13 @@ class Tls:
         return cls(str(url.query.get("sslmode", cls.mode)), str(url.query.get("sslrootcert", "")))
 
     def connect(self, connection: HTTPConnection, name: str) -> None:
-        """Open the connection, and verify the agent's certificate against `name` if the mode asks. Raises OSError."""
+        """Open the connection, and verify the agent's certificate against `name`, unless TLS is off. Raises OSError."""
         connection.connect()
-        if self.mode in ("disable", "allow"):
+        if self.mode == "disable":
             return
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        if self.mode.startswith("verify"):
-            context.load_verify_locations(anchors_file(self.ca_file))
-        else:
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        try:
-            connection.sock = context.wrap_socket(connection.sock, server_hostname=name)
-        except (ssl.SSLError, ConnectionError):
-            if self.mode != "prefer":
-                raise
-            connection.connect()
+        context.load_verify_locations(anchors_file(self.ca_file))
+        connection.sock = context.wrap_socket(connection.sock, server_hostname=name)
 
 
 PLAIN = Tls()

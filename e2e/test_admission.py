@@ -134,12 +134,12 @@ def test_a_proxy_that_runs_on_no_node_does_not_count(shop: OtherDeployment) -> N
     assert service_proxy.find(PlainKubectl(shop.kubectl.program)).name.startswith("kube-proxy")
 
 
-def test_an_unrelated_ca_is_refused_only_if_tls_is_required(shop: OtherDeployment) -> None:
+def test_an_unrelated_ca_is_refused(shop: OtherDeployment) -> None:
     keys = f"--from-literal=ca.crt={STRANGER}", f"--from-literal=tls.crt={LEAF}"
     shop("create", "secret", "generic", "shop-tls", *keys)
-    assert "no CA in ca.crt" in said(shop.deploy("tls.secret=shop-tls", "tls.mode=require"), 1)
+    assert "no CA in ca.crt" in said(shop.deploy("tls.secret=shop-tls", "tls.mode=prefer"), 1)
     assert shop("get", "statefulsets", "--output=name") == ""
-    text = said(shop.deploy("tls.secret=shop-tls", options=["--dry-run"]), 0)
+    text = said(shop.deploy(options=["--dry-run"]), 0)
     # This note needs the cluster's kube-proxy to be recognized.
     assert "node_local: true" in text
 

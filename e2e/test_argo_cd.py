@@ -34,7 +34,7 @@ WEST = (
 REFUSED = {
     ("postgres.nodes=1",): "apply it with postgres.nodes 3 again",
     ("cluster_domain=corp.internal",): "set cluster_domain back",
-    ("tls.mode=require", "tls.secret=own"): "apply the manifests with tls.mode: prefer",
+    ("tls.secret=own",): "docs/how-to/tls.md#change-the-secret",
     ("secret=other",): "set cluster and secret to the existing values",
     WEST: "set site.name to east, or remove site",
     (f"postgres.version={DEFAULT}",): "set postgres.version back",

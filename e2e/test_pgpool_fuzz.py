@@ -31,6 +31,7 @@ def _leaves_it_healthy() -> None:
         ["e2e.pgpool_sandbox.drains"],
         ["e2e.pgpool_sandbox.outages"],
         ["e2e.pgpool_sandbox.split_sessions"],
+        ["e2e.pgpool_sandbox.superusers"],
         ["e2e.pgpool_sandbox.vanished_clients"],
     ],
     ids=[
@@ -38,6 +39,7 @@ def _leaves_it_healthy() -> None:
         "drains and waiting logins",
         "outages",
         "read/write-split sessions",
+        "superusers",
         "vanished clients",
     ],
 )

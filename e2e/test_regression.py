@@ -1,7 +1,9 @@
 """PostgreSQL's own regression and isolation tests pass on the platform: at pgpool:5432 and at pgpool:6432."""
 
+import secrets
 import subprocess
 from collections.abc import Iterator
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
@@ -14,7 +16,7 @@ from cluster.shell import Shell
 from e2e.conftest import Measured
 from e2e.regression.notices import only_moves_notices
 from e2e.regression.session_state import session_state_used
-from e2e.regression.suites import ISOLATION, REGRESSION, Runner, Suite, runner
+from e2e.regression.suites import ADMIT_SUPERUSERS, ISOLATION, REGRESSION, Runner, Suite, runner
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
@@ -70,9 +72,12 @@ def beside_primary(
     target: KindTarget, kubectl: Kubectl, settings: Settings, archive: bytes, _stable_plans: None
 ) -> Iterator[Runner]:
     enter = [*kubectl.program, "exec", "--stdin", primary(target).name, "--container=postgres", "--"]
-    password = target.access.kube.secret("kube-flask")["postgres-password"]
-    with runner(enter, settings.major, archive, password) as found:
-        yield found
+    with ExitStack() as stack:
+        for pod in target.access.kube.pods("pgpool"):
+            in_pooler = "exec", pod.name, "--container=pgpool", "--"
+            kubectl(*in_pooler, "touch", ADMIT_SUPERUSERS)
+            stack.callback(kubectl, *in_pooler, "rm", ADMIT_SUPERUSERS)
+        yield stack.enter_context(runner(enter, settings.major, archive, secrets.token_hex(24)))
 
 
 @pytest.mark.parametrize("address", ["5432", "6432"])

@@ -29,6 +29,15 @@ def mounted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.fixture
+def trusted_agents() -> Iterator[None]:
+    """Trust the servers that `local_http.serve_tls` starts."""
+    from ha.tests.local_http import trusting
+
+    with trusting():
+        yield
+
+
+@pytest.fixture
 def world(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> World:
     """postgres-1 with stand-ins for everything that it talks to."""
     # Imported here, because this imports the whole agent.

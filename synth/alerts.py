@@ -239,7 +239,7 @@ def _upkeep(settings: Settings) -> list[Alert]:
             "",
             "warning",
             "A TLS certificate expires soon",
-            CERTIFICATE if settings.tls_secret else STATUS,
+            CERTIFICATE,
         ),
     ]
 

@@ -66,7 +66,7 @@ class Cluster:
     def query(self, instance: str, statement: str) -> list[tuple[object, ...]]:
         """Run a statement on an instance as the superuser. Raises psycopg2.Error."""
         return run_statement(
-            [self.target.access.clients.of(instance)], self.target.superuser_login(), statement
+            [self.target.access.clients.of(instance)], self.target.replication_login(), statement
         )
 
     def ha(self, arguments: str) -> None:

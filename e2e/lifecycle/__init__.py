@@ -10,7 +10,7 @@ What differs from production:
 - There is no Kubernetes. The API server never answers, host names are static, and a killed pod keeps its address.
   `kube-flask site` gets a stand-in for kubectl. The test writes ha.json itself.
 - There are no poolers. A stand-in answers for their agents, and the client connects to the primary directly.
-- Only the bucket uses TLS. Volumes and the bucket are in memory, so a kill loses nothing that was written.
+- The client uses no TLS. Volumes and the bucket are in memory, so a kill loses nothing that was written.
 - WAL segments have 1 MB, and pauses and back-offs are shorter (scaled_down.py). The timeouts of failure detection and
   elections are unchanged. All programs have the same CPU priority. Backups are not block incremental.
 - The periodic tasks that guard against heavy queries, dead clients and corrupt pages do not run.

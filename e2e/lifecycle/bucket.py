@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import ssl
 import threading
 import time
 from collections.abc import Iterator
@@ -13,12 +12,12 @@ from pathlib import Path
 from typing import IO, NamedTuple
 from urllib.parse import unquote
 
+from e2e.lifecycle.certificates import server_context
 from e2e.lifecycle.clock import publish
 from e2e.lifecycle.namespaces import GATEWAY
 from ha.backup.pgbackrest import store_keys
 from ha.backup.s3.s3_server import Entry, Folder, S3Error, Server
 from ha.backup.s3.signature import Keys
-from ha.net.certificate_reload import ensure
 
 ROOT = Path("/sequence")
 """The folder of the running sequence. Each sequence mounts a tmpfs of its own there."""
@@ -121,8 +120,7 @@ class _LoggedFolder(Folder):
 
 def server() -> Server:
     """Return the listening server."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*ensure(ROOT, HOST))
+    context = server_context(ROOT, HOST)
     listening = Server(PORT, _LoggedFolder(STORE), keys(), lambda: context, GATEWAY)
 
     class Handler(listening.RequestHandlerClass):

@@ -19,6 +19,7 @@ from typing import Any
 import ha.__main__
 from e2e.lifecycle import bucket, namespaces
 from e2e.lifecycle.bucket import ROOT
+from e2e.lifecycle.certificates import secret_files
 from e2e.lifecycle.clock import publish
 from e2e.lifecycle.ledger import PROGRESS, Violation
 from e2e.lifecycle.namespaces import GATEWAY, POSTGRES, Done, mount
@@ -206,6 +207,8 @@ class Installation:
         hosts += [f"{pod.address} {pod.host} {pod.name}" for pod in self.pods]
         self._write({f"config/{name}": text for name, text in self.config_map.items()})
         self._write({**SECRETS, "hosts": "\n".join([*hosts, ""]), "resolv.conf": ""})
+        tls = secret_files([f"pgpool.{domain}", f"*.postgres.{domain}"])
+        self._write({f"tls/{name}": text for name, text in tls.items()})
         self.create_account(uuid.uuid5(uuid.NAMESPACE_DNS, name))
 
     def _write(self, files: Mapping[str, str]) -> None:

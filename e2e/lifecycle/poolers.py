@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 import json
+import ssl
+import tempfile
+from functools import cache
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
+from e2e.lifecycle.bucket import ROOT
+from e2e.lifecycle.certificates import CA, server_context
 from e2e.lifecycle.installation import AGENT_PORT, agent_status, neighbours
 from e2e.lifecycle.namespaces import GATEWAY
 
@@ -29,6 +35,15 @@ class _Handler(BaseHTTPRequestHandler):
         pass
 
 
+@cache
+def _context(name: str) -> ssl.SSLContext:
+    with tempfile.TemporaryDirectory(dir=ROOT) as folder:
+        return server_context(Path(folder), name, CA)
+
+
 def server() -> ThreadingHTTPServer:
-    """Return the listening server."""
-    return ThreadingHTTPServer((GATEWAY, AGENT_PORT), _Handler)
+    """Return the listening server. It presents a certificate for the name that each installation asks for."""
+    listening, context = ThreadingHTTPServer((GATEWAY, AGENT_PORT), _Handler), _context("pgpool")
+    context.sni_callback = lambda connection, name, _: setattr(connection, "context", _context(name))
+    listening.socket = context.wrap_socket(listening.socket, server_side=True, do_handshake_on_connect=False)
+    return listening

@@ -22,17 +22,20 @@ grep -qxF "${PGAPPNAME#*/}" pooled || exec "$@"
 PGPORT=6432 PGUSER=deputy exec "$@"
 """
 """Wrapper that sends the tests listed in the file `pooled` to PgBouncer. PGAPPNAME contains the test's name."""
-DEPUTY = """
-DROP ROLE IF EXISTS deputy;
-CREATE ROLE deputy LOGIN PASSWORD '{}' IN ROLE postgres;
-ALTER ROLE deputy SET role = postgres
+ROLES = """
+DROP ROLE IF EXISTS deputy, suite_owner;
+CREATE ROLE suite_owner LOGIN SUPERUSER CREATEDB CREATEROLE REPLICATION BYPASSRLS PASSWORD '{0}';
+CREATE ROLE deputy LOGIN PASSWORD '{0}' IN ROLE suite_owner;
+ALTER ROLE deputy SET role = suite_owner
 """
-"""PgBouncer rejects superusers. This role is not a superuser, but switches to `postgres` at login."""
+"""`postgres` cannot log in over the network. PgBouncer rejects superusers, so `deputy` becomes one after its login."""
+ADMIT_SUPERUSERS = "/run/pgpool/regression-tests"
+"""While this file exists in a pooler pod, its pgpool admits superusers (ha/pgpool/fork/src/protocol/superusers.c)."""
 RUN_S, STEP_S = 1200, 10
 """Timeouts for a suite and for one wait in a test. isolationtester cancels a step after twice STEP_S."""
 CONCURRENCY = 4
 DATABASE = """
-CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C';
+CREATE DATABASE {name} OWNER suite_owner TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C';
 SELECT format('ALTER DATABASE {name} SET %I = %L', name, CASE WHEN name ~ '^lc_' THEN 'C' ELSE boot_val END)
 FROM pg_settings
 WHERE name ~ '^lc_' OR category ~ '^Query Tuning|Memory$' AND context = 'user' AND name <> 'jit' \\gexec
@@ -79,7 +82,7 @@ class Runner:
     """Runs commands and suites in the primary's container.
 
     `enter` is the command prefix for that container, `major` its version of PostgreSQL, `archive` a tar file of both
-    suites, and `password` the superuser's password.
+    suites, and `password` that of the suites' roles.
     """
 
     enter: Sequence[str]
@@ -117,7 +120,7 @@ class Runner:
         command = shlex.join(
             [
                 *("timeout", str(RUN_S), f"{programs}/{suite.folder}/{suite.program}", "--use-existing"),
-                *(f"--host={host}", "--port=5432", "--user=postgres", "--launcher=./launcher"),
+                *(f"--host={host}", "--port=5432", "--user=suite_owner", "--launcher=./launcher"),
                 *(f"--dbname={suite.database}", f"--schedule={suite.schedule}", f"--dlpath={folder}"),
                 f"--max-connections={CONCURRENCY}",
             ]
@@ -147,12 +150,12 @@ class Runner:
 
 @contextmanager
 def runner(enter: Sequence[str], major: int, archive: bytes, password: str) -> Iterator[Runner]:
-    """Unpack the suites and create their role. Both are removed on exit."""
+    """Unpack the suites and create their roles. Both are removed on exit."""
     found = Runner(enter, major, archive, password)
     found.shell(f"rm -rf {FOLDER}; mkdir {FOLDER}; tar -x -C {FOLDER}", archive)
     try:
-        found.sql(DEPUTY.format(password.replace("'", "''")))
+        found.sql(ROLES.format(password.replace("'", "''")))
         yield found
     finally:
-        found.sql(f"{CLEAN_UP} DROP ROLE IF EXISTS deputy")
+        found.sql(f"{CLEAN_UP} DROP ROLE IF EXISTS deputy, suite_owner")
         found.shell(f"rm -rf {FOLDER}")

@@ -243,7 +243,7 @@ def _store(settings: Settings, secret: str, mounted: Path) -> dict[str, str]:
 def _trusted_cas(settings: Settings, mounted: Path) -> dict[str, str]:
     """Return the options that verify the repository's certificate. Without any, the public CAs are trusted."""
     if settings.backup.kind == "volume":
-        if settings.tls.mode == "require" and settings.store_is_ours:
+        if settings.store_is_ours:
             return {"repo1-storage-ca-file": str(openssl_ca_file(settings))}
         # Another kube-flask installation's repository has an unknown CA. Skip verification, as the data is encrypted.
         return {"repo1-storage-verify-tls": "n"}

@@ -41,7 +41,7 @@ FIRST_NODE_ID = 1000
 MAX_VOTERS, MAX_READ_REPLICAS = 5, 4
 READER = "-reader"
 """The read replicas' StatefulSet and Service are named like those of the voting instances, plus this suffix."""
-TLS_MODES = ("disable", "prefer", "require")
+TLS_MODES = ("prefer", "require")
 PURPOSES = ("copy", "replacement")
 RETIRED = {
     "timing.child_nodes_disconnect_s",
@@ -121,9 +121,9 @@ class Pooled:
 
 @dataclass(frozen=True)
 class Tls:
-    """Whether the platform's components use TLS among themselves: `disable`, `prefer` or `require`."""
+    """Whether clients may connect without TLS: `prefer` or `require`."""
 
-    mode: str = "disable"
+    mode: str = "prefer"
 
 
 @dataclass(frozen=True)

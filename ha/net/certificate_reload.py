@@ -1,7 +1,6 @@
 """Copy the pod's TLS certificate and trusted CAs from the mounted Secret to its run folder, and follow renewals.
 
-Without a Secret, the pod uses a self-signed certificate. The files are copied because PostgreSQL refuses a key that its
-group can read.
+The files are copied because PostgreSQL refuses a key that its group can read.
 """
 
 from __future__ import annotations
@@ -12,11 +11,12 @@ import ssl
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from pathlib import Path
 
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.x509 import Certificate as X509
-from cryptography.x509 import load_pem_x509_certificate
+from cryptography.x509 import load_der_x509_certificate, load_pem_x509_certificate
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
@@ -26,18 +26,20 @@ from ha.net import tls, x509
 from ha.net.http import PREFIX
 from ha.net.trust_anchors import anchored
 
-__all__ = ["SWITCH_AFTER", "Certificate", "ensure", "expiry", "files"]
+__all__ = ["SWITCH_AFTER", "Certificate", "expiry", "files", "paths"]
 
 log = logging.getLogger("ha.certificate")
 
 CERTIFICATE, KEY = "tls.crt", "tls.key"
-FALLBACK = "fallback.crt"
-"""A copy of the certificate that this pod made for itself, to tell it from a self-signed one in the Secret."""
 NO_HASH = (
     "its signature algorithm, such as Ed25519 or Ed448, has no hash for SCRAM channel binding, so every login over TLS "
     "would fail; have it signed with an ECDSA or RSA key"
 )
-SELF_SIGNED = timedelta(days=3650)
+REMEDY = "see docs/how-to/tls.md"
+NOTICE = timedelta(days=14)
+"""How long before its end the status warns of a certificate, but not before the last fifth of its validity."""
+NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
 SWITCH_AFTER = x509.BACKDATED + timedelta(minutes=3)
 """All pods switch to a renewed certificate at the same time: this long after its notBefore.
 
@@ -50,57 +52,64 @@ CHECK_S = 5.0
 BLOCK = re.compile(rb"-----BEGIN [A-Z ]*CERTIFICATE-----.*?-----END [A-Z ]*CERTIFICATE-----", re.DOTALL)
 
 
-def ensure(run: Path, name: str) -> tuple[Path, Path]:
-    """Return the paths of the certificate and key in `run`. If there are none, create a self-signed pair for `name`."""
-    if not (run / CERTIFICATE).exists():
-        made = x509.leaf([name], datetime.now(UTC), SELF_SIGNED)
-        put(run / FALLBACK, made.certificate_pem)
-        put(run / KEY, made.key_pem)
-        put(run / CERTIFICATE, made.certificate_pem)
+def paths(run: Path) -> tuple[Path, Path]:
+    """Return the paths of the certificate and key that `Certificate` keeps in `run`."""
     return run / CERTIFICATE, run / KEY
 
 
 def expiry(run: Path) -> list[Metric]:
     """Return the metric for the remaining validity of the certificate that this pod presents."""
     with suppress(OSError, ValueError):
-        left = _parsed(run).not_valid_after_utc - datetime.now(UTC)
-        text = "Seconds until this pod's TLS certificate expires"
+        left = _first_to_expire(run, *files(run)).not_valid_after_utc - datetime.now(UTC)
+        text = "Seconds until this pod's TLS certificate or its CA expires"
         return [GaugeMetricFamily(f"{PREFIX}certificate_expires_seconds", text, left.total_seconds())]
     return []
+
+
+def expiry_warning(certificate: X509, now: datetime) -> str:
+    """Return the status message for a certificate or CA that has expired or is overdue for renewal, or ""."""
+    end = certificate.not_valid_after_utc
+    if end - now > min(NOTICE, (end - certificate.not_valid_before_utc - x509.BACKDATED) / 5):
+        return ""
+    verb = "expires" if now < end else "has expired"
+    return (
+        f"the TLS certificate {certificate.subject.rfc4514_string()!r} {verb} at {end:%Y-%m-%d %H:%M} UTC, after "
+        f"which the pods cannot open connections to each other; renew it, {REMEDY}"
+    )
 
 
 class Certificate:
     """Follows the mounted Secret, and calls `changed` when this pod's servers must reload their TLS files.
 
-    Raises SettingsError if TLS is required and there is no certificate that the other pods would accept.
+    Raises SettingsError if there is no certificate that the other pods would accept.
     """
 
-    def __init__(self, settings: Settings, name: str, changed: Callable[[], None] = lambda: None) -> None:
+    def __init__(self, settings: Settings, changed: Callable[[], None] = lambda: None) -> None:
         self._settings, self._run, self._changed = settings, settings.run, changed
-        self._refused = ""
+        self._refused = self._expiring = ""
         self._follow(datetime.now(UTC))
-        ensure(self._run, name)
-        if settings.tls.mode == "require" and (why := self._rejection(self._run)):
-            raise SettingsError(
-                f"tls.mode is require, and the certificate cannot be used: {self._refused or why}"
-            )
+        if why := self._rejection(self._run):
+            raise SettingsError(f"the TLS certificate cannot be used: {self._refused or why}; {REMEDY}")
         self.context = _server_context(self._run)
         """The context for this pod's HTTP servers. It is replaced after each renewal."""
 
     def warnings(self) -> list[str]:
-        """Return the status message for a Secret that this pod ignores. Any thread may call this."""
-        is_required = self._settings.tls.mode == "require"
-        effect = "cannot start" if is_required else "makes a self-signed one"
+        """Return the status messages for an ignored Secret and an expiring certificate. Any thread may call this."""
         why = self._refused
-        return [f"the TLS Secret's certificate is ignored, and a new pod {effect}: {why}"] if why else []
+        ignored = why and f"the TLS Secret's certificate is ignored, and a new pod cannot start: {why}"
+        return [one for one in (ignored, self._expiring) if one]
 
     def check(self, now: datetime | None = None) -> float:
         """Install the changes that are due, and return the seconds until the next check. Raises OSError."""
-        before = files(self._run)
-        wait_s = self._follow(now or datetime.now(UTC))
+        before, now = files(self._run), now or datetime.now(UTC)
+        wait_s = self._follow(now)
         if files(self._run) != before:
             self.context = _server_context(self._run)
             self._changed()
+        expiring = expiry_warning(_first_to_expire(self._run, *files(self._run)), now)
+        if expiring and expiring != self._expiring:
+            log.error("%s", expiring)
+        self._expiring = expiring
         return wait_s
 
     def _follow(self, now: datetime) -> float:
@@ -142,15 +151,15 @@ class Certificate:
 
     def _rejection(self, folder: Path) -> str:
         """Return why the other pods would reject the files in `folder`, or "" if they would accept them."""
-        settings = self._settings
         try:
             server = _server_context(folder)
             if not _has_signature_hash(_parsed(folder)):
                 return NO_HASH
-            if settings.tls.mode == "require":
-                _handshake(server, tls.client_context(files(folder)[2]), _names(settings))
+            _handshake(server, tls.client_context(files(folder)[2]), _names(self._settings))
         except ssl.SSLCertVerificationError as error:
             return f"checked by {tls.CA_FILE}, {error.verify_message}"
+        except FileNotFoundError:
+            return f"the Secret is not mounted, or lacks {CERTIFICATE} or {KEY}"
         except (OSError, ValueError) as error:
             return f"they are not a certificate and its key ({error})"
         return ""
@@ -171,11 +180,23 @@ def _has_signature_hash(certificate: X509) -> bool:
 
 
 def _lasts(run: Path, now: datetime, until: datetime) -> bool:
-    """Return whether the certificate in use came from the Secret and is valid from `now` until `until`."""
-    is_fallback = (run / FALLBACK).exists() and (run / FALLBACK).read_bytes() == files(run)[0]
-    used = _parsed(run)
-    has_begun = used.not_valid_before_utc <= now + x509.BACKDATED
-    return not is_fallback and has_begun and used.not_valid_after_utc > until
+    """Return whether the certificate in use and its CA are valid from `now` until `until`."""
+    has_begun = _parsed(run).not_valid_before_utc <= now + x509.BACKDATED
+    return has_begun and _first_to_expire(run, *files(run)).not_valid_after_utc > until
+
+
+@lru_cache(maxsize=2)
+def _first_to_expire(run: Path, *contents: bytes) -> X509:
+    """Return the certificate in use, or a CA of its chain that expires earlier. `contents` is only the cache's key."""
+    client = tls.client_context.__wrapped__(files(run)[2])
+    client.check_hostname = False
+    client.verify_flags |= NO_CHECK_TIME
+    try:
+        chain = _handshake(_server_context(run), client, ["any"])
+    except ssl.SSLError:
+        # During a change of the CA, the certificate in use may be one that this pod no longer trusts.
+        return _parsed(run)
+    return min(map(load_der_x509_certificate, chain), key=lambda one: one.not_valid_after_utc)
 
 
 def _shadows(new: X509, old: X509) -> bool:
@@ -211,11 +232,12 @@ def _server_context(folder: Path) -> ssl.SSLContext:
     return context
 
 
-def _handshake(server: ssl.SSLContext, client: ssl.SSLContext, names: Sequence[str]) -> None:
-    """Run an in-memory TLS handshake for each host name. Raises ssl.SSLError."""
+def _handshake(server: ssl.SSLContext, client: ssl.SSLContext, names: Sequence[str]) -> list[bytes]:
+    """Run an in-memory TLS handshake for each host name, and return the verified chain. Raises ssl.SSLError."""
     for name in names:
         up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
         ends = client.wrap_bio(down, up, server_hostname=name), server.wrap_bio(up, down, server_side=True)
         for end in ends * 3:
             with suppress(ssl.SSLWantReadError):
                 end.do_handshake()
+    return ends[0].get_verified_chain()

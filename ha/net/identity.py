@@ -2,7 +2,7 @@
 
 An instance identifies itself once, and the connection then becomes a link on which it reports its promotions. The
 kernel closes that link when the instance's agent exits, and TCP keepalive closes it when the node is unreachable. So a
-working address costs no request. An agent up to release 0.14 offers no link, and its check is repeated.
+working address costs no request. While an agent refuses the link, its check is repeated.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ CONNECT_S = 0.5
 ANSWER_S = 2.0
 UNREACHABLE_S = 1
 REPEAT_S = 4.0
-"""The interval between requests to an agent that offers no link. It closes a connection that is idle for 5 s."""
+"""The interval between requests to an agent that refuses the link. It closes a connection that is idle for 5 s."""
 
 
 class Reply(Enum):
@@ -136,14 +136,9 @@ class IdentityCheck:
     def _reply(self, connection: _Monitored) -> Reply:
         try:
             status, body = self._get(connection, PATH, {})
-            key, expected = "host", self._member.host
-            if status == HTTPStatus.NOT_FOUND:
-                # Identify an agent of an earlier release by its /status. Another installation's refuses our token.
-                status, body = self._get_with_token(connection, "/status", {})
-                key, expected = "name", self._member.name
             if status != HTTPStatus.OK:
                 return Reply.OTHER if status == HTTPStatus.MISDIRECTED_REQUEST else Reply.NONE
-            return Reply.RIGHT if json.loads(body)[key] == expected else Reply.OTHER
+            return Reply.RIGHT if json.loads(body)["host"] == self._member.host else Reply.OTHER
         except TimeoutError:
             return Reply.SLOW if connection.accepted else Reply.NONE
         except (OSError, HTTPException, ValueError, KeyError, TypeError):

@@ -1,8 +1,6 @@
-"""Apply `tls.mode` to the connections between the platform's components, for libpq and for HTTP.
+"""Encrypt and verify the connections between the platform's components, for libpq and for HTTP.
 
-- disable: no TLS.
-- prefer: TLS without verification, or plain text if the server has no TLS.
-- require: TLS, with the server's name and certificate verified against the platform's CAs.
+The server's name and certificate are always checked against the platform's CAs. `tls.mode` concerns only clients.
 """
 
 from __future__ import annotations
@@ -40,19 +38,22 @@ def openssl_ca_file(settings: Settings) -> Path:
 
 
 def keywords(settings: Settings) -> dict[str, str]:
-    """Return libpq's TLS keywords. With verification, the connection's `host` must be the server's name."""
-    if settings.tls.mode != "require":
-        return {"sslmode": settings.tls.mode}
-    return {"sslmode": "verify-full", "sslrootcert": str(settings.run / CA_FILE)}
+    """Return libpq's keywords for a login to an instance. The connection's `host` must be the server's name.
+
+    Without `require_auth`, libpq would send the password itself to a server that asks for it.
+    """
+    return {
+        "sslmode": "verify-full",
+        "sslrootcert": str(settings.run / CA_FILE),
+        "require_auth": "scram-sha-256",
+    }
 
 
 @lru_cache(maxsize=2)
-def client_context(trusted: bytes | None) -> ssl.SSLContext:
-    """Return a context that verifies against the CAs in `trusted`. With None it does not verify. Raises OSError."""
+def client_context(trusted: bytes) -> ssl.SSLContext:
+    """Return a context that verifies against the CAs in `trusted`. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    if trusted is None:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    elif trusted.strip():
+    if trusted.strip():
         # Only a file can mark a CA as trusted. This one is in memory, so that a full /tmp cannot cut the agent off.
         with open(os.memfd_create(CA_FILE), "wb", buffering=0) as file:
             file.write(anchored(trusted))
@@ -68,17 +69,10 @@ class Connection(HTTPConnection):
         self._settings = settings
 
     def connect(self) -> None:
-        """Connect according to `tls.mode`. If this raises OSError, no request has been sent."""
-        mode = self._settings.tls.mode
-        context = client_context(ca_file(self._settings).read_bytes() if mode == "require" else None)
+        """Connect and verify the agent's certificate. If this raises OSError, no request has been sent."""
+        context = client_context(ca_file(self._settings).read_bytes())
         super().connect()
-        if mode == "disable":
-            return
-        try:
-            # All components present the same certificate, so this name also verifies those reached by IP address.
-            self.sock = context.wrap_socket(self.sock, server_hostname=self._settings.pools)
-        except (ssl.SSLError, ConnectionError):
-            self.sock = None
-            if mode == "require":
-                raise
-            super().connect()
+        # After a failed handshake, the next request must connect again instead of using this socket.
+        plain, self.sock = self.sock, None
+        # All components present the same certificate, so this name also verifies those reached by IP address.
+        self.sock = context.wrap_socket(plain, server_hostname=self._settings.pools)

@@ -67,7 +67,7 @@ class Agent:
 
     def __init__(self, settings: Settings, run: Path = RUN) -> None:
         settings = replace(settings, run=run)
-        self.certificate = Certificate(settings, settings.pools, self._certificate_renewed)
+        self.certificate = Certificate(settings, self._certificate_renewed)
         self.pool = Pool(settings, run)
         self.logins = Logins(
             settings, run, DeclaredSource(KubernetesApi(), config_map=named(settings, CONFIG_MAP))

@@ -11,7 +11,7 @@ from ha.base.names import all_poolers
 from ha.base.settings import Secrets, Settings, SettingsError
 from ha.base.template import fill
 from ha.databases.saslprep import prepare
-from ha.net.certificate_reload import ensure
+from ha.net.certificate_reload import paths
 from ha.pgpool.pcp import PCP_USER, md5
 from ha.postgres.sessions.platform_sessions import HOME
 
@@ -76,14 +76,12 @@ def render(
     run: Path,
     passwords: Mapping[str, str],
     avoided: Sequence[str] = (),
-    tls: tuple[Path, Path] | None = None,
     verifiers: Mapping[tuple[str, str], str] = {},
 ) -> dict[str, str]:
     """Return the content of each of pgpool's files, by file name. Raises SettingsError.
 
     passwords: the clear-text passwords, which SCRAM needs, of all roles except `monitor`.
     avoided: standbys that get no new sessions.
-    tls: the certificate that pgpool presents to clients, and its key.
     verifiers: the instances' SCRAM verifiers by (role, password), as far as they are known.
     """
     secrets = settings.secrets
@@ -98,8 +96,7 @@ def render(
             port=settings.port,
             read_port=settings.read_port,
             reserved=RESERVED,
-            tls=tls,
-            mode=settings.tls.mode,
+            tls=paths(run),
             pcp_port=settings.pgpool.pcp_port,
             members=settings.instances,
             pools=all_poolers(settings),
@@ -148,6 +145,5 @@ def write(
     verifiers: Mapping[tuple[str, str], str] = {},
 ) -> None:
     """Write pgpool's files into `run`. Raises SettingsError, OSError and CommandFailed."""
-    tls = ensure(run, settings.pools)
-    for name, text in render(settings, run, passwords, avoided, tls, verifiers).items():
+    for name, text in render(settings, run, passwords, avoided, verifiers).items():
         put(run / name, text)

@@ -243,8 +243,7 @@ class Logins:
     def _fetch_verifier(self, member: Member, user: str, password: str) -> None:
         """Derive the role's verifier from this instance's salt. If that fails, the next check tries again."""
         with contextlib.suppress(OSError):
-            is_required = self._settings.tls.mode == "require"
-            context = tls.client_context(tls.ca_file(self._settings).read_bytes()) if is_required else None
+            context = tls.client_context(tls.ca_file(self._settings).read_bytes())
             salt, iterations = challenge(member.host, self._settings.port, user, QUERY_S, context)
             # The platform's own roles use fewer iterations, which some drivers refuse.
             verifier = verifier_of(password, salt, max(iterations, ITERATIONS))

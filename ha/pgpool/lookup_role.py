@@ -46,9 +46,8 @@ class LookupRole:
             return
         self._tested, self._retry_at = (address, login), time.monotonic() + RETRY_S
         # Like PgBouncer, verify only the CA: the address is in no certificate.
-        sslmode = {"sslmode": "verify-ca"} if login.get("sslmode") == "verify-full" else {}
         try:
-            ask(CHECK, within_s=LOGIN_S, host=address, **login | sslmode)
+            ask(CHECK, within_s=LOGIN_S, host=address, **login | {"sslmode": "verify-ca"})
         except QueryFailed as error:
             if error.answered and not FULL.search(str(error)) and "the database system is" not in str(error):
                 log.info("PgBouncer looks up passwords as monitor for now: %s", error)

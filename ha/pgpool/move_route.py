@@ -22,6 +22,7 @@ from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.net.http import Answer, RequestError, call
 from ha.pgpool.move_relay import Destination
+from ha.pgpool.move_tunnel import SOCKET_FOLDER, Source
 from ha.pgpool.pgbouncer_control import PooledPort
 from ha.pgpool.pgbouncer_process import Redirects
 
@@ -44,7 +45,7 @@ def next_redirects(before: Redirects, route: Mapping[str, Any], passwords: Mappi
     databases: dict[str, str | None] = dict.fromkeys(before.databases)
     for ours, theirs in route.get("databases", {}).items():
         name = theirs.replace("'", "''")
-        databases[ours] = f"host={route['address']} port={int(route['port'])} dbname='{name}'"
+        databases[ours] = f"host={SOCKET_FOLDER} port={RELAY_PORT} dbname='{name}'"
     roles = [*before.passwords, *route.get("roles", ())]
     return Redirects(
         databases, {**before.passwords, **{role: passwords[role] for role in roles if role in passwords}}
@@ -69,23 +70,23 @@ def destination(
 
 
 class RelayProcess:
-    """Runs move_relay.py. In a process of its own, its sessions take neither the agent's time nor its descriptors."""
+    """Runs the relay and the tunnel in a process, so that they take neither the agent's time nor its descriptors."""
 
     def __init__(self, port: int = RELAY_PORT) -> None:
         self._port = port
         self._child: subprocess.Popen[bytes] | None = None
-        self._sent: Destination | None = None
+        self._sent: tuple[Destination, Source | None] | None = None
 
-    def lead_to(self, to: Destination) -> None:
-        """Set the destination, and start the relay if it is not running. Raises OSError."""
+    def lead_to(self, to: Destination, source: Source | None = None) -> None:
+        """Set the relay's destination and the tunnel's source. Start their process if necessary. Raises OSError."""
         if self._child is None or self._child.poll() is not None:
             self.stop()
-            command = [sys.executable, "-m", "ha.pgpool.move_relay", str(self._port)]
+            command = [sys.executable, "-m", "ha.pgpool.move_tunnel", str(self._port)]
             self._child, self._sent = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0), None
             log.info("the relay of the move started, pid %d", self._child.pid)
-        if to != self._sent and self._child.stdin:
-            self._child.stdin.write(f"{json.dumps(asdict(to))}\n".encode())
-            self._sent = to
+        if (to, source) != self._sent and self._child.stdin:
+            self._child.stdin.write(f"{json.dumps([asdict(to), source and asdict(source)])}\n".encode())
+            self._sent = to, source
 
     def stop(self) -> None:
         """Stop the relay, which closes its sessions."""
@@ -123,11 +124,19 @@ class MoveRoute:
             since = self._held_since
             hold = since is not None and is_held(route or {}, now - since, now - self._fetched_at)
             if self._relay:
-                sslmode = (self._settings.move or {}).get("sslmode", "")
-                self._relay.lead_to(destination(route, self._settings.port, sslmode, hold=hold))
+                self._lead(self._relay, route, hold=hold)
             if route is not None:
                 redirects = next_redirects(self._pooled.pgbouncer.redirects, route, self._passwords())
                 self._pooled.redirect(redirects, hold=hold, hold_s=math.ceil(route.get("hold_s", 0)))
+
+    def _lead(self, relay: RelayProcess, route: Mapping[str, Any] | None, *, hold: bool) -> None:
+        sslmode = (self._settings.move or {}).get("sslmode", "")
+        source = (
+            Source(route["address"], int(route["port"]), sslmode) if route and "databases" in route else None
+        )
+        # The source knows nothing of `tls.mode`, so the relay refuses the clients that kube-flask would refuse.
+        of_clients = "require" if self._settings.tls.mode == "require" else sslmode
+        relay.lead_to(destination(route, self._settings.port, of_clients, hold=hold), source)
 
     def update(self, _: Any) -> Answer:
         """Handle POST /move. The caller cannot choose the route, so the read token suffices."""

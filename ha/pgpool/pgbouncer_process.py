@@ -27,7 +27,7 @@ from ha.base.settings import Pooled, Secrets, Settings
 from ha.base.template import fill
 from ha.base.terminations import Reason, record
 from ha.databases.pgbouncer_auth_query import LOOKUP_ROLES
-from ha.net.certificate_reload import ensure, files
+from ha.net.certificate_reload import files, paths
 from ha.pgpool.config import own_passwords
 from ha.pgpool.connection_budget import LOOKUPS, budget
 from ha.pgpool.keepalive import pgbouncer_keepalive
@@ -248,7 +248,7 @@ class Pgbouncer(Child):
 
     def _write(self, address: str, peers: Sequence[str]) -> None:
         settings = self._settings
-        certificate, key = ensure(self._run, settings.pools)
+        certificate, key = paths(self._run)
         put(self._run / AUTH_FILE, auth_file(settings.secrets, self.redirects.passwords))
         options = self._login_options
         is_marked = not settings.failpoints.on("pooled-mark-off")

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import os
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cryptography import x509 as crypto
 from cryptography.hazmat.primitives import hashes
 
+from ha.base.atomic_file import put
 from ha.base.settings import Settings
 from ha.net import x509
+from ha.net.certificate_reload import paths
+from ha.tests.waiting import until
+
+if TYPE_CHECKING:
+    from ha.tests.local_postgres import Postgres
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 DAY = timedelta(days=1)
@@ -29,6 +37,26 @@ def intermediate(name: str, root: x509.Pair = OURS) -> x509.Pair:
 
 def names_of(settings: Settings) -> list[str]:
     return [settings.pools, *(member.host for member in settings.instances)]
+
+
+def install(run: Path, *names: str) -> tuple[Path, Path]:
+    """Write a certificate of OURS as an agent keeps it in its run folder. Return the certificate's and key's paths."""
+    leaf, (certificate, key) = x509.leaf(names, NOW - DAY, 9 * DAY, OURS), paths(run)
+    put(key, leaf.key_pem)
+    put(certificate, leaf.certificate_pem)
+    put(run / "ca.crt", OURS.certificate_pem)
+    return certificate, key
+
+
+def turn_on_tls(server: Postgres, name: str = "localhost") -> None:
+    """Give a running server a certificate of OURS. Its folder then has `ca.crt`."""
+    certificate, key = install(server.folder, name)
+    for file in (certificate, key):
+        os.chown(file, server.folder.stat().st_uid, -1)
+    for parameter, value in (("ssl_cert_file", certificate), ("ssl_key_file", key), ("ssl", "on")):
+        server.query(f"ALTER SYSTEM SET {parameter} = '{value}'")
+    server.query("SELECT pg_reload_conf()")
+    until(lambda: server.query("SHOW ssl") == [("on",)], 60)
 
 
 def mount(folder: Path, leaf: x509.Pair, *trusted: x509.Pair) -> None:

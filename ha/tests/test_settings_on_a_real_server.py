@@ -20,6 +20,7 @@ from ha.databases.declared import Declared
 from ha.postgres.config.additions import Additions
 from ha.postgres.config.files import Admission
 from ha.quorum.record import Epoch
+from ha.tests.certificates import install
 from ha.tests.local_postgres import START_S, Postgres, local_postgres, rows
 from ha.tests.waiting import until
 from synth.settings.load import load
@@ -50,6 +51,7 @@ class Instance:
     def configure(self, data: Path) -> None:
         self.run = data / "run"
         self.run.mkdir()
+        install(self.run, "localhost")
         admission = self._admission()
         admission.reset({}, self.parameters)
         overrides = "".join(f"{name} = '{value}'\n" for name, value in WITHOUT_THE_IMAGE.items())
@@ -150,8 +152,23 @@ def test_a_rule_admits_only_its_range_and_encryption(instance: Instance) -> None
 
 def test_rejecting_everything_spares_the_platform(instance: Instance) -> None:
     instance.apply("host all all all reject")
-    assert [role for role in ROLES if instance.admits(role)] == ["repmgr", "monitor", "todo"]
-    assert [role for role in ("repmgr", "shop") if instance.admits(role, replication="true")] == ["repmgr"]
+    assert [role for role in ROLES if instance.admits(role, sslmode="require")] == [
+        "repmgr",
+        "monitor",
+        "todo",
+    ]
+    assert [
+        role for role in ("repmgr", "shop") if instance.admits(role, sslmode="require", replication="true")
+    ] == ["repmgr"]
+
+
+def test_no_rule_admits_postgres_over_the_network_or_repmgr_without_tls(instance: Instance) -> None:
+    for rules in ([], ["host all all all scram-sha-256"]):
+        instance.apply(*rules)
+        for kind in ({}, {"replication": "true"}):
+            assert not instance.admits("postgres", sslmode="require", **kind)
+            assert not instance.admits("repmgr", **kind)
+            assert instance.admits("repmgr", sslmode="require", **kind)
 
 
 def test_a_rule_bypasses_neither_required_tls_nor_a_closed_instance(instance: Instance) -> None:

@@ -20,7 +20,7 @@ from synth.settings import Pods, Resources, Settings
 __all__ = ["agent_pod", "writable_hosts_file"]
 
 HOSTS_DIR = "/hosts"
-DISPOSABLE_VOLUMES = {"cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes": "hosts,run"}
+DISPOSABLE_VOLUMES = {"cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes": "hosts"}
 """Cluster Autoscaler keeps the node of a pod that has an emptyDir on disk, unless this annotation lists the volume.
 Only the pooler pods have it, because evicting the primary closes every session.
 """
@@ -77,9 +77,8 @@ def agent_pod(
         config_volume(settings.named(agent_config.CONFIG_MAP)),
         # Keys that are added later, such as the demo application's password, must not keep the pod from starting.
         secret_volume(settings, secret_keys, optional_keys),
-        # In a pooler pod this volume is on disk, not in memory. The agent caches passwords in it, so that it can start
-        # after a node reboot while the API server is still down.
-        empty_dir("run", "16Mi", memory=component != "pgpool"),
+        # In memory, because it has passwords and the TLS key.
+        empty_dir("run", "16Mi"),
         tmp_volume(tmp_size),
         empty_dir("shm", shm_size),
         *tls_volumes(settings),

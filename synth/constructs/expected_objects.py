@@ -27,8 +27,7 @@ WORKLOADS = ("StatefulSet", "Deployment")
 
 def issued_secrets(settings: Settings) -> list[str]:
     """Return the TLS Secret and its copy, if kube-flask issues the certificate."""
-    is_issued = settings.tls_secret and not settings.tls.secret
-    return [settings.tls_secret, f"{settings.tls_secret}-copy"] if is_issued else []
+    return [] if settings.tls.secret else [settings.tls_secret, f"{settings.tls_secret}-copy"]
 
 
 def expected_objects_file(settings: Settings, manifests: Sequence[Manifest] = ()) -> dict[str, str]:

@@ -181,8 +181,7 @@ def _env(settings: Settings, instances: str) -> list[k8s.EnvVar]:
     ordinal = k8s.ObjectFieldSelector(field_path=f"metadata.labels['{ORDINAL}']")
     password = k8s.SecretKeySelector(name=settings.named(secret_name(EXPORTER)), key="password")
     host = settings.host(f"{instances}-$(ORDINAL).{instances}")
-    # Go's PostgreSQL driver does not support sslmode=prefer.
-    options = f"{tls_query(settings).replace('prefer', 'require')}&{urlencode(CONNECTION)}"
+    options = f"{tls_query(settings)}&{urlencode(CONNECTION)}"
     return [
         k8s.EnvVar(name="ORDINAL", value_from=k8s.EnvVarSource(field_ref=ordinal)),
         k8s.EnvVar(name="DATA_SOURCE_URI", value=f"{host}:{PORT}/{EXPORTER}?{options}"),

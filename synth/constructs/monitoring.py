@@ -53,11 +53,6 @@ def pod_monitor(settings: Settings) -> dict[str, Any]:
 
 
 def _tls(settings: Settings) -> dict[str, Any]:
-    if settings.tls.mode == "disable":
-        return {}
-    if settings.tls.secret and settings.tls.mode == "prefer":
-        # In this mode the user's Secret needs neither ca.crt nor the Services' names, and no component verifies them.
-        return {"scheme": "https", "tlsConfig": {"insecureSkipVerify": True}}
     ca = {"secret": {"name": settings.tls_secret, "key": "ca.crt"}}
     return {"scheme": "https", "tlsConfig": {"serverName": settings.host("pgpool"), "ca": ca}}
 

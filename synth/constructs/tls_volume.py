@@ -8,35 +8,30 @@ from synth.constructs.pod import TLS_DIR
 from synth.constructs.volumes import mount
 from synth.settings import Settings
 
-__all__ = ["tls_mounts", "tls_query", "tls_volumes"]
+__all__ = ["ONLY_SCRAM", "tls_mounts", "tls_query", "tls_volumes"]
+
+ONLY_SCRAM = "require_auth=scram-sha-256"
+"""Keeps libpq from sending the password itself. The exporter's driver has no such parameter."""
 
 
 def tls_volumes(settings: Settings, *, is_server: bool = True) -> list[k8s.Volume]:
     """Return the TLS volume: the CA certificate, plus the certificate and key if the pod `is_server`.
 
-    Unless TLS is required, the Secret is optional, so that a missing one cannot keep PostgreSQL from starting.
+    In a new installation, the kubelet starts the pod once the Job `certificates` has created the Secret.
     """
-    if not tls_mounts(settings, is_server=is_server):
-        return []
     keys = ("tls.crt", "tls.key", "ca.crt") if is_server else ("ca.crt",)
     items = [k8s.KeyToPath(key=key, path=key) for key in keys]
     source = k8s.SecretVolumeSource(
-        secret_name=settings.tls_secret,
-        items=items,
-        default_mode=0o440,
-        optional=settings.tls.mode != "require",
+        secret_name=settings.tls_secret, items=items, default_mode=0o440, optional=False
     )
     return [k8s.Volume(name="tls", secret=source)]
 
 
 def tls_mounts(settings: Settings, *, is_server: bool = True) -> list[k8s.VolumeMount]:
-    """Return the mount of the TLS volume, if the pod needs one."""
-    is_needed = settings.tls_secret if is_server else settings.tls.mode == "require"
-    return [mount("tls", TLS_DIR, read_only=True)] if is_needed else []
+    """Return the mount of the TLS volume. It is the same for all settings and pods."""
+    return [mount("tls", TLS_DIR, read_only=True)]
 
 
 def tls_query(settings: Settings) -> str:
-    """Return the TLS parameters for the connection URL of kube-flask's own clients."""
-    if settings.tls.mode == "require":
-        return f"sslmode=verify-full&sslrootcert={TLS_DIR}/ca.crt"
-    return f"sslmode={settings.tls.mode}"
+    """Return the TLS parameters for the connection URL of kube-flask's own clients. No setting changes them."""
+    return f"sslmode=verify-full&sslrootcert={TLS_DIR}/ca.crt"

@@ -18,7 +18,7 @@ from synth.constructs.probes import http_probe
 from synth.constructs.role_secrets import first_host
 from synth.constructs.scheduling import anti_affinity, zone_spread
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.tls_volume import tls_mounts, tls_query, tls_volumes
+from synth.constructs.tls_volume import ONLY_SCRAM, tls_mounts, tls_query, tls_volumes
 from synth.constructs.values import named_port
 from synth.constructs.volumes import mount, secret_volume, tmp_volume
 from synth.settings import Settings
@@ -147,7 +147,7 @@ def _cluster_page(settings: Settings) -> dict[str, str]:
 
 
 def _env(settings: Settings) -> list[k8s.EnvVar]:
-    dsn = f"postgresql+psycopg2://todo@{first_host(settings)}:{PORT}/todo?{tls_query(settings)}"
+    dsn = f"postgresql+psycopg2://todo@{first_host(settings)}:{PORT}/todo?{tls_query(settings)}&{ONLY_SCRAM}"
     return [
         k8s.EnvVar(name="TODO_DSN", value=dsn),
         k8s.EnvVar(name="TODO_PASSWORD_FILE", value=f"{SECRETS_DIR}/{SECRET_KEYS[0]}"),

@@ -21,7 +21,7 @@ from synth.constructs.postgres_cluster import PARTS, PostgresCluster
 from synth.constructs.rbac import add_role
 from synth.constructs.role_secrets import first_host
 from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.tls_volume import tls_mounts, tls_query, tls_volumes
+from synth.constructs.tls_volume import ONLY_SCRAM, tls_mounts, tls_query, tls_volumes
 from synth.helm import refused_pods
 from synth.object_size import LOADER
 from synth.settings import Settings
@@ -87,12 +87,11 @@ def _add_test_account(chart: Construct, settings: Settings, workloads: Sequence[
 def _add_test_pod(chart: Construct, settings: Settings, workloads: Sequence[tuple[str, str]]) -> None:
     # The Secret is missing if the pod of its Job is refused, which the test must still be able to say.
     password = k8s.SecretKeySelector(name=settings.secret, key="monitor-password", optional=True)
-    script = COPY_CA + LOG_IN if settings.tls.mode == "require" else LOG_IN
     container = k8s.Container(
         name=TEST,
         image=settings.image("postgres"),
         image_pull_policy=settings.images.pulled,
-        command=["sh", "-ec", script, TEST, *_urls(settings)],
+        command=["sh", "-ec", COPY_CA + LOG_IN, TEST, *_urls(settings)],
         env=[
             k8s.EnvVar(name="MONITOR_PASSWORD", value_from=k8s.EnvVarSource(secret_key_ref=password)),
             k8s.EnvVar(name="REFUSED_PODS", value=Path(refused_pods.__file__).read_text(encoding="utf-8")),
@@ -122,7 +121,7 @@ def _urls(settings: Settings) -> list[str]:
 
     A standby site has no primary. During a move, the poolers lead to the source, which lacks the role.
     """
-    options = tls_query(settings).replace(f"{TLS_DIR}/ca.crt", CA_COPY) + "&connect_timeout=10"
+    options = tls_query(settings).replace(f"{TLS_DIR}/ca.crt", CA_COPY) + f"&{ONLY_SCRAM}&connect_timeout=10"
     wanted = "any" if settings.site.name else "primary"
     instances = ",".join(f"{host}:{PORT}" for host in settings.members)
     urls = [f"postgresql://monitor@{instances}/postgres?{options}&target_session_attrs={wanted}"]

@@ -144,6 +144,8 @@ def _error(rule: Rule, earlier: Sequence[Rule], protected: Collection[str], tls_
     for user in rule.users:
         if user.removeprefix("+").removesuffix(".twin") in protected:
             return f"kube-flask itself logs in as {user}, so no rule applies to that role: remove it"
+    if "postgres" in rule.users and rule.method == SCRAM:
+        return "postgres cannot log in over the network: use kube-flask psql, or another role"
     if tls_mode == "require" and (rule.type, rule.method) == ("hostnossl", SCRAM):
         return "tls.mode: require rejects every connection without TLS: write hostssl"
     first = next((one for one in earlier if one.covers(rule)), None)

@@ -65,7 +65,7 @@ def test_a_chosen_kind_overrides_the_settings_that_it_does_not_use(preset, sets,
         ),
         (["tls.secret=own", "tls.names=db.example.org"], "tls.names has no effect"),
         (["tls.secret=own", "tls.authority=2"], "tls.authority has no effect"),
-        (["tls.mode=disable", "tls.valid_min=600"], "tls.valid_min has no effect"),
+        (["tls.secret=own", "tls.valid_min=600"], "tls.valid_min has no effect"),
     ],
 )
 def test_a_doubtful_setting_gets_one_note(sets, note):

@@ -24,7 +24,7 @@ EVERYTHING = [
     ),
     *(f"monitoring.{name}=true" for name in ("exporter", "alerts", "dashboard", "pod_monitor")),
 ]
-LITTLE = ["cluster_scoped=false", "todo.enabled=false", "postgres.readers=0", "tls.mode=disable"]
+LITTLE = ["cluster_scoped=false", "todo.enabled=false", "postgres.readers=0", "tls.secret=own"]
 OWN_SECRETS = [
     *("secret=mine", "tls.secret=certificate", "images.pull_secret=pull"),
     *(

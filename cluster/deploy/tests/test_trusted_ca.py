@@ -2,9 +2,11 @@
 
 import pytest
 
-from cluster.deploy.trusted_ca import problem
+from cluster.deploy.trusted_ca import internal_names, problem
 from ha.net import x509
 from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, intermediate
+from synth.constructs.certificates import names
+from synth.settings.load import load
 
 ISSUER = intermediate("issuer")
 ROOT, STRANGER, INTERMEDIATE = (one.certificate_pem for one in (OURS, ANOTHER, ISSUER))
@@ -29,6 +31,15 @@ CASES = {
 def test_a_trusted_ca_must_have_issued_the_certificate(trusted, chain, words):
     found = problem("shop-tls", {"ca.crt": trusted, "tls.crt": chain})
     assert (found and not found.is_note and words in found.what) if words else found is None
+
+
+@pytest.mark.parametrize("left_out", ["", "backup", "*.postgres", "*.postgres-reader", "pgpool"])
+def test_the_certificate_must_have_the_names_that_the_pods_verify(left_out):
+    settings = load(sets=["postgres.readers=1"])
+    issued = [one for one in names(settings) if not one.startswith(f"{left_out}.")]
+    chain = x509.leaf(issued, NOW, DAY, OURS).certificate_pem
+    found = problem("shop-tls", {"ca.crt": ROOT, "tls.crt": chain}, internal_names(settings))
+    assert f"{left_out.lstrip('*')}.kube-flask.svc" in found.what if left_out else found is None
 
 
 def test_a_secret_that_was_not_read_is_not_refused():

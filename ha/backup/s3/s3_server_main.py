@@ -21,8 +21,8 @@ __all__ = ["main"]
 
 log = logging.getLogger("ha.store")
 FOLDER = "store"
-HOST, PORT = "backup", 8432
-"""The default address. The pod outlives `backup.kind: volume` unless it is pruned, and may restart meanwhile.
+PORT = 8432
+"""The default port. The pod outlives `backup.kind: volume` unless it is pruned, and may restart meanwhile.
 
 It must serve again when that setting returns, which does not change its template and so does not restart it.
 """
@@ -34,8 +34,8 @@ def main(settings: Settings) -> int:
     on_termination(lambda _signal: ended.set())
     folder: Path = settings.volume / FOLDER
     backup = settings.backup
-    host, port = (backup.host, backup.port) if backup.kind == "volume" else (HOST, PORT)
-    keys, shown = store_keys(passphrase(settings)), Certificate(settings, host)
+    port = backup.port if backup.kind == "volume" else PORT
+    keys, shown = store_keys(passphrase(settings)), Certificate(settings)
     objects = Folder(folder)
     server = Server(port, objects, keys, lambda: shown.context)
     PeriodicTask("certificate", 5.0, shown.check).start()

@@ -24,8 +24,8 @@ from ha.backup.s3.s3_server import Folder, Handler, S3Error, Server
 from ha.backup.tests.pod_steps import LINEAGE, SETTINGS, TOOL, VOLUME, create, query, start
 from ha.base.process import CommandFailed, run
 from ha.commands.restore import RestoreRefused, find_backups
-from ha.net import certificate_reload
 from ha.site import replay as site_replay
+from ha.tests.certificates import install
 
 REPOSITORY = Path("/etc/kube-flask/repository")
 
@@ -89,7 +89,7 @@ def _serve(fault):
         return time.sleep(600 if fault == "hangs" else 0)
 
     Handler._get = faulty_get
-    certificate, key = certificate_reload.ensure(SETTINGS.run, "localhost")
+    certificate, key = install(SETTINGS.run, "localhost")
     context.load_cert_chain(certificate, key)
     server = Server(0, Folder(Path("/tmp/store")), store_keys("a"), lambda: context, "127.0.0.1")
     threading.Thread(target=server.serve_forever, daemon=True).start()

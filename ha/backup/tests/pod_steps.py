@@ -17,7 +17,6 @@ from ha.base.process import run
 from ha.base.settings import Settings
 from ha.commands.restore_test import RestoreTest
 from ha.databases.platform_tables import TABLES
-from ha.net import certificate_reload
 from ha.postgres.cloning.clone import initialise
 from ha.postgres.cloning.private_server import prepare_recovery, private_server
 from ha.postgres.config.files import render_config
@@ -25,6 +24,7 @@ from ha.postgres.data_directory import Volume
 from ha.postgres.data_removal import ByOperator, NoKnownCopy, remove_data, set_aside_data
 from ha.postgres.server import Server
 from ha.postgres.sessions.platform_sessions import AGENT, HOME, options
+from ha.tests.certificates import install
 
 LINEAGE = "20261218-210405-3f9c"
 SETTINGS = replace(Settings.load(), me="postgres-0")
@@ -42,7 +42,7 @@ def query(statement, dbname=HOME, user="postgres"):
 
 
 def start():
-    certificate_reload.ensure(SETTINGS.run, "localhost")
+    install(SETTINGS.run, "localhost")
     render_config(SETTINGS)
     parameters = f"-c fsync=off -c ident_file={SETTINGS.run}/pg_ident.conf"
     run(["pg_ctl", "-D", str(VOLUME.pgdata), "-l", "/tmp/log", "-o", parameters, "start"], timeout_s=120)

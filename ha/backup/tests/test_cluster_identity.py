@@ -11,7 +11,7 @@ import pytest
 
 from ha.backup.identity import installation_state
 from ha.backup.identity.installation_state import FILE, InstallationState
-from ha.net import certificate_reload
+from ha.tests.certificates import install
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -28,7 +28,7 @@ class Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def api(settings, tmp_path, monkeypatch):
-    certificate, key = certificate_reload.ensure(settings.run, "localhost")
+    certificate, key = install(settings.run, "localhost")
     shutil.copy(certificate, tmp_path / "ca.crt")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)

@@ -21,7 +21,7 @@ from ha.backup.failure import STORE_FULL
 from ha.backup.s3 import s3_server
 from ha.backup.s3.s3_server import Folder, Server
 from ha.backup.s3.signature import Keys, is_signed, signature
-from ha.net import certificate_reload
+from ha.tests.certificates import install
 
 KEYS = Keys("kube-flask", "hidden")
 EXAMPLE = Keys("AKIAIOSFODNN7EXAMPLE", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY")
@@ -78,7 +78,7 @@ def port(tmp_path_factory: pytest.TempPathFactory, folder: Folder) -> Iterator[i
     root = tmp_path_factory.mktemp("store")
     (root / "run").mkdir()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*certificate_reload.ensure(root / "run", "store"))
+    context.load_cert_chain(*install(root / "run", "store"))
     server = Server(0, folder, KEYS, lambda: context, host="127.0.0.1")
     threading.Thread(target=server.serve_forever, daemon=True).start()
     yield server.server_port

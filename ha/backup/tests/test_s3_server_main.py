@@ -8,6 +8,7 @@ import pytest
 from ha.backup.s3 import s3_server_main
 from ha.base.settings import NO_BACKUPS
 from ha.base.tests.test_settings import backup_settings
+from ha.tests.certificates import install, names_of
 
 PORT = 8432
 
@@ -19,6 +20,7 @@ PORT = 8432
 )
 def test_a_pod_that_is_left_over_keeps_its_port(settings, mounted, monkeypatch, backup):
     server = Mock(side_effect=InterruptedError)
+    install(settings.run, *names_of(settings))
     monkeypatch.setattr(s3_server_main, "Server", server)
     monkeypatch.setattr(s3_server_main, "on_termination", lambda handler: None)
     monkeypatch.setattr(s3_server_main, "passphrase", lambda settings: "a")

@@ -33,11 +33,11 @@ from ha.backup.wal_archiving.archive_position import ArchiveTerm
 from ha.base.process import CommandFailed, run
 from ha.base.tests.test_settings import backup_settings
 from ha.commands.status import Report, render
-from ha.net import certificate_reload
 from ha.node.api import Endpoints
 from ha.postgres.limits.disk_space import disk_space_of
 from ha.postgres.wal.wal_names import Segment
 from ha.quorum.record import Epoch
+from ha.tests.certificates import install
 from ha.tests.image_programs import image_program
 from ha.tests.local_postgres import BINARIES, local_postgres
 
@@ -60,7 +60,7 @@ def small_volume(tmp_path):
 @pytest.fixture
 def bucket(tmp_path):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    certificate, key = certificate_reload.ensure(tmp_path, "localhost")
+    certificate, key = install(tmp_path, "localhost")
     context.load_cert_chain(certificate, key)
     server = Server(0, Folder(tmp_path / "store"), Keys("old", "old secret"), lambda: context, "127.0.0.1")
     threading.Thread(target=server.serve_forever, daemon=True).start()

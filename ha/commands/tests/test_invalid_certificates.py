@@ -7,7 +7,7 @@ import pytest
 from ha.commands.renew_certificate import Issued, Step, next_step
 from ha.commands.tests.test_renew_certificate import WANTED, taken
 from ha.net import certificate_reload, tls, x509
-from ha.tests.certificates import DAY, NOW, OURS, mount
+from ha.tests.certificates import DAY, NOW, OURS, mount, names_of
 
 GOOD, FUTURE, EXPIRED, SKEWED = (
     x509.new_ca(f"ca{number} 1", NOW + offset, 3650 * DAY)
@@ -35,15 +35,11 @@ def test_an_invalid_ca_is_dropped_and_a_valid_one_is_kept(authorities, step, kep
     assert next_step(new, WANTED, NOW) is Step.NOTHING
 
 
-@pytest.mark.parametrize("starts_with_the_valid_one", [True, False])
-def test_a_pod_prefers_a_valid_certificate_to_one_from_the_future(
-    settings, tmp_path, monkeypatch, starts_with_the_valid_one
-):
+def test_a_pod_prefers_a_valid_certificate_to_one_from_the_future(settings, tmp_path, monkeypatch):
     monkeypatch.setattr(tls, "MOUNTED", tmp_path / "mounted")
-    valid, future = (x509.leaf(["pgpool"], at, DAY, OURS) for at in (NOW, NOW + 365 * DAY))
-    first, second = (valid, future) if starts_with_the_valid_one else (future, valid)
-    mount(tls.MOUNTED, first, OURS)
-    pod = certificate_reload.Certificate(settings, "pgpool")
-    mount(tls.MOUNTED, second, OURS)
+    valid, future = (x509.leaf(names_of(settings), at, DAY, OURS) for at in (NOW, NOW + 365 * DAY))
+    mount(tls.MOUNTED, valid, OURS)
+    pod = certificate_reload.Certificate(settings)
+    mount(tls.MOUNTED, future, OURS)
     pod.check(NOW)
     assert certificate_reload.files(settings.run)[0] == valid.certificate_pem.encode()

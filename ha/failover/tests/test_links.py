@@ -27,8 +27,10 @@ from ha.failover.status_feed import StatusFeed
 from ha.net.http import Answer, Poller, Route, serve
 from ha.postgres.monitoring.status import NodeStatus, is_steady
 from ha.quorum.record import Epoch
+from ha.tests.local_http import serve_tls
 from ha.tests.stand_ins import BOUND, FIVE
 
+pytestmark = pytest.mark.usefixtures("trusted_agents")
 STANDBY = NodeStatus("postgres-0", "standby", streaming=True, vote_record=BOUND, following=FIVE)
 PRIMARY = NodeStatus("postgres-0", "primary", vote_record=BOUND, primary_in_epoch=FIVE, confirming=1)
 LONG_S = 60.0
@@ -87,7 +89,7 @@ class Linked:
             subscribed=self.feed.subscribed,
         )
         vote = Route("POST", "/vote", lambda body: Answer(200, [body, self.votes.get(timeout=LONG_S)]), "p")
-        self.server = serve(0, [status, vote], "127.0.0.1")
+        self.server = serve_tls(0, [status, vote], "127.0.0.1")
         self.settings = replace(
             settings, agent_port=self.server.server_port, secrets=Secrets(read_token="r", peer_token="p")
         )

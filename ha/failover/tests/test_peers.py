@@ -19,6 +19,9 @@ from ha.net.hosts_file import ABSENT
 from ha.net.http import Poller
 from ha.postgres.monitoring.status import MAX_POLL_GAP_S, Gone, NodeStatus
 from ha.quorum.record import Epoch
+from ha.tests.local_http import server_context
+
+pytestmark = pytest.mark.usefixtures("trusted_agents")
 
 
 def poller(host: str, port: int):
@@ -68,6 +71,7 @@ def test_the_connection_is_closed_if_another_pod_has_the_address() -> None:
             self.wfile.write(b"{}")
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Stranger) as server:
+        server.socket = server_context().wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, daemon=True).start()
         poll = poller("127.0.0.1", server.server_port)
         assert [poll(), poll()] == [None, None]
@@ -155,7 +159,7 @@ def test_polls_of_an_older_agent_share_one_connection_and_detect_when_the_agent_
                 connection.recv(4096)
                 connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
 
-    listener = socket.create_server(("127.0.0.1", 0))
+    listener = server_context().wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True)
     poll = poller(*listener.getsockname())
     agent = threading.Thread(target=answer_twice, args=(listener,), daemon=True)
     agent.start()

@@ -125,7 +125,6 @@ def test_a_winner_with_outdated_synchronous_standby_names_restarts_before_its_pr
     acts = promoting.instance.control
     monkeypatch.setattr(server_control, "standby_floor", lambda _: {})
     monkeypatch.setattr(acts.altered, "settle", lambda refused: {})
-    monkeypatch.setattr("ha.net.certificate_reload.ensure", lambda *_: None)
     promoting.instance.voter.persist(replace(WON, sizes=((3, BOUND.floor), (5, SEVEN))))
     acts.next_members = 3
     acts.promote(SEVEN)

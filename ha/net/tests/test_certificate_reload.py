@@ -1,26 +1,19 @@
 """Which certificate a pod presents, and which CAs it trusts, while the Secret changes."""
 
-import ssl
 import stat
 from dataclasses import replace
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
-from ha.base.settings import Settings, SettingsError, Tls
+from ha.base.settings import Settings, SettingsError
 from ha.net import certificate_reload, tls, x509
 from ha.net.certificate_reload import SWITCH_AFTER, TRUSTED_AFTER, Certificate
 from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, mount, names_of
 
-HOST = "postgres-0.postgres.kube-flask.svc.cluster.local"
 DUE = NOW - x509.BACKDATED + SWITCH_AFTER
 SECOND = timedelta(seconds=1)
-
-
-@pytest.fixture
-def strict(settings: Settings) -> Settings:
-    return replace(settings, tls=Tls("require"))
 
 
 def shows(settings: Settings, leaf: x509.Pair) -> bool:
@@ -34,51 +27,58 @@ def trusted(settings: Settings) -> list[x509.Pair]:
     return [one for one in (OURS, ANOTHER) if one.certificate_pem in (settings.run / "ca.crt").read_text()]
 
 
-@pytest.mark.parametrize("name", [HOST, f"postgres-0.postgres.{'n' * 63}.svc.cluster.local"])
-def test_without_a_secret_a_self_signed_certificate_is_created_once(
-    settings: Settings, mounted: Path, name: str
+def test_without_a_secret_a_pod_does_not_start(settings: Settings, mounted: Path) -> None:
+    with pytest.raises(SettingsError, match="the TLS certificate cannot be used"):
+        Certificate(settings)
+    assert certificate_reload.files(settings.run) == [b""] * 3
+
+
+@pytest.mark.parametrize("ca_ends_first", [False, True])
+def test_an_expiry_is_reported_until_a_renewal_ends_it_at_once(
+    settings: Settings, mounted: Path, caplog: pytest.LogCaptureFixture, ca_ends_first: bool
 ) -> None:
-    Certificate(settings, name)
-    first = certificate_reload.files(settings.run)
-    certificate_reload._handshake(Certificate(settings, name).context, tls.client_context(first[0]), [name])
-    assert certificate_reload.files(settings.run) == first
-    [metric] = certificate_reload.expiry(settings.run)
-    assert metric.samples[0].value > 3649 * 86400
-
-
-def test_a_secret_that_appears_later_is_used_at_once(settings: Settings, mounted: Path) -> None:
+    ca = x509.new_ca("short", NOW - DAY, 11 * DAY) if ca_ends_first else OURS
+    mount(mounted, x509.leaf(names_of(settings), NOW - DAY, (50 if ca_ends_first else 11) * DAY, ca), ca)
     told: list[bool] = []
-    shown = Certificate(settings, HOST, lambda: told.append(True))
-    mount(mounted, leaf := x509.leaf(["db.example.org"], NOW, DAY, OURS))
-    shown.check(NOW)
-    shown.check(NOW)
-    assert shows(settings, leaf)
-    assert told == [True]
+    shown = Certificate(settings, lambda: told.append(True))
+    [metric] = certificate_reload.expiry(settings.run)
+    assert round(metric.samples[0].value / 86400) == 10
+    shown.check(NOW + 7 * DAY)
+    assert shown.warnings() == []
+    subject = "short" if ca_ends_first else settings.pools
+    for days, words in ((9, "expires at"), (11, "has expired at"), (12, "has expired at")):
+        shown.check(NOW + days * DAY)
+        assert [f"{subject}' {words}" in one for one in shown.warnings()] == [True]
+    assert caplog.text.count("has expired") == 1
+    mount(mounted, new := x509.leaf(names_of(settings), NOW, 90 * DAY, ANOTHER), ANOTHER)
+    shown.check(NOW + 12 * DAY)
+    assert (shows(settings, new), shown.warnings(), told) == (True, [], [True])
     assert stat.S_IMODE((settings.run / "tls.key").stat().st_mode) == 0o600
 
 
-def test_all_pods_switch_at_the_same_time_and_trust_both_meanwhile(strict: Settings, mounted: Path) -> None:
-    mount(mounted, old := x509.leaf(names_of(strict), NOW - DAY, 2 * DAY, OURS), OURS)
-    shown = Certificate(strict, HOST)
-    mount(mounted, new := x509.leaf(names_of(strict), NOW, DAY, ANOTHER), ANOTHER)
+def test_all_pods_switch_at_the_same_time_and_trust_both_meanwhile(settings: Settings, mounted: Path) -> None:
+    mount(mounted, old := x509.leaf(names_of(settings), NOW - DAY, 2 * DAY, OURS), OURS)
+    shown = Certificate(settings)
+    mount(mounted, new := x509.leaf(names_of(settings), NOW, DAY, ANOTHER), ANOTHER)
     assert shown.check(DUE - SECOND) == 1
-    assert (shows(strict, old), trusted(strict)) == (True, [OURS, ANOTHER])
+    assert (shows(settings, old), trusted(settings)) == (True, [OURS, ANOTHER])
     shown.check(DUE)
-    assert (shows(strict, new), trusted(strict)) == (True, [OURS, ANOTHER])
+    assert (shows(settings, new), trusted(settings)) == (True, [OURS, ANOTHER])
     certificate_reload._handshake(
-        shown.context, tls.client_context(ANOTHER.certificate_pem.encode()), [strict.pools]
+        shown.context, tls.client_context(ANOTHER.certificate_pem.encode()), [settings.pools]
     )
     shown.check(DUE + TRUSTED_AFTER)
-    assert trusted(strict) == [ANOTHER]
+    assert trusted(settings) == [ANOTHER]
 
 
 def test_a_certificate_that_expires_before_the_switch_is_replaced_at_once(
     settings: Settings, mounted: Path
 ) -> None:
-    mount(mounted, x509.leaf([HOST], NOW - DAY, DAY, OURS))
-    shown = Certificate(settings, HOST)
-    mount(mounted, new := x509.leaf([HOST], NOW, DAY, OURS))
-    shown.check(NOW)
+    now = datetime.now(UTC)
+    mount(mounted, x509.leaf(names_of(settings), now - DAY, DAY + 120 * SECOND, OURS), OURS)
+    shown = Certificate(settings)
+    mount(mounted, new := x509.leaf(names_of(settings), now, DAY, OURS), OURS)
+    shown.check(now)
     assert shows(settings, new)
 
 
@@ -93,9 +93,9 @@ def test_a_certificate_that_expires_before_the_switch_is_replaced_at_once(
     ],
 )
 def test_a_certificate_that_other_pods_would_reject_is_never_used(
-    strict: Settings, mounted: Path, caplog: pytest.LogCaptureFixture, wrong: str, why: str
+    settings: Settings, mounted: Path, caplog: pytest.LogCaptureFixture, wrong: str, why: str
 ) -> None:
-    names = names_of(strict)
+    names = names_of(settings)
     bad = x509.leaf(
         names[: -1 if wrong == "name" else None], NOW - 2 * DAY, DAY if wrong == "age" else 3 * DAY, OURS
     )
@@ -103,20 +103,13 @@ def test_a_certificate_that_other_pods_would_reject_is_never_used(
     authorities = {"authority": [ANOTHER], "no authority": []}.get(wrong, [OURS])
     mount(mounted, bad, *authorities)
     with pytest.raises(SettingsError, match=why):
-        Certificate(strict, HOST)
+        Certificate(settings)
 
     mount(mounted, good := x509.leaf(names, NOW, DAY, OURS), OURS)
-    shown = Certificate(strict, HOST)
+    shown = Certificate(settings)
     caplog.clear()
     mount(mounted, bad, *authorities)
     shown.check(NOW + DAY)
     shown.check(NOW + DAY)
-    assert (shows(strict, good), trusted(strict)) == (True, [OURS])
+    assert (shows(settings, good), trusted(settings)) == (True, [OURS])
     assert caplog.text.count("cannot be used") == 1
-
-
-def test_an_invalid_key_prevents_the_start_only_if_tls_is_required(settings: Settings, mounted: Path) -> None:
-    mount(mounted, x509.leaf([HOST], NOW, DAY, OURS))
-    (mounted / "tls.key").write_text("no key")
-    Certificate(settings, HOST)
-    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(*certificate_reload.ensure(settings.run, HOST))

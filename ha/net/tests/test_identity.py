@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
@@ -16,13 +17,15 @@ import pytest
 from ha.base.settings import Member, Secrets, Settings
 from ha.base.tests.test_settings import parse
 from ha.net.hosts_file import ABSENT, GONE, Hosts, LookupResult, Names, merge_lookup
-from ha.net.http import Answer, Route, serve
+from ha.net.http import Answer, Route
 from ha.net.identity import IdentityCheck, Reply, identity_route
 from ha.net.kubernetes import ApiError
 from ha.net.pod_addresses import PodAddresses
 from ha.net.promotion_feed import PromotionFeed
+from ha.tests.local_http import serve_tls
 from ha.tests.waiting import until
 
+pytestmark = pytest.mark.usefixtures("trusted_agents")
 OLD, NEW = "127.0.59.1", "127.0.59.2"
 ZERO = parse().members[0]
 
@@ -45,11 +48,12 @@ class Agents(ExitStack):
     ) -> Callable[[], None]:
         """Start a server, and return a function that closes its sockets, as the exit of its process would."""
         others = [one.host for one in settings.peers]
-        server = serve(self.settings.agent_port, routes or [identity_route(settings)], address, others)
+        server = serve_tls(self.settings.agent_port, routes or [identity_route(settings)], address, others)
         accepted: list[socket.socket] = []
 
         def verify(request: Any, _: Any) -> bool:
-            accepted.append(request)
+            # TLS takes over the request's descriptor.
+            accepted.append(self.enter_context(request.dup()))
             self.connections.append(request)
             return True
 
@@ -87,13 +91,11 @@ def test_only_the_right_instance_of_this_platform_counts(agents: Agents) -> None
     assert [agents.reply(one) for one in (OLD, NEW, "127.0.59.3")] == [Reply.RIGHT, Reply.OTHER, Reply.OTHER]
 
 
-@pytest.mark.parametrize(("token", "expected"), [("t", Reply.RIGHT), ("another platform's", Reply.NONE)])
-def test_an_agent_of_an_earlier_release_is_identified_by_its_status(
-    agents: Agents, token: str, expected: Reply
-) -> None:
-    status = Route("GET", "/status", lambda _: Answer(200, {"name": ZERO.name}), token)
+def test_a_server_without_the_route_gets_no_token(agents: Agents) -> None:
+    tokens = []
+    status = Route("GET", "/status", lambda _: Answer(200, {"name": ZERO.name}), tokens.append)
     agents.start(OLD, replace(agents.settings, me=ZERO.name), [status])
-    assert agents.reply(OLD) is expected
+    assert (agents.reply(OLD), tokens) == (Reply.NONE, [])
 
 
 def test_a_link_replaces_repeated_checks_and_reports_promotions(
@@ -209,8 +211,14 @@ def test_stopping_the_lookups_closes_their_connections(
     agents: Agents, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("ha.net.identity.REPEAT_S", 0.005)
-    opened, connect = [], socket.create_connection
-    monkeypatch.setattr("socket.create_connection", lambda *args: opened.append(connect(*args)) or opened[-1])
+    opened, wrap = [], ssl.SSLContext.wrap_socket
+
+    def recorded(*arguments, **options):
+        secured = wrap(*arguments, **options)
+        opened.extend([] if secured.server_side else [secured])
+        return secured
+
+    monkeypatch.setattr("ssl.SSLContext.wrap_socket", recorded)
     agents.instance(OLD)
     cluster.names.start()
     cluster.wait_for(LookupResult(OLD, verified=True))

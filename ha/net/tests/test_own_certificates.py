@@ -8,7 +8,7 @@ from cryptography import x509 as crypto
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519
 
-from ha.base.settings import SettingsError, Tls
+from ha.base.settings import SettingsError
 from ha.net import certificate_reload, tls, x509
 from ha.net.certificate_reload import SWITCH_AFTER, TRUSTED_AFTER, Certificate
 from ha.tests.certificates import DAY, NOW, mount, names_of
@@ -34,26 +34,22 @@ def presented(settings):
 
 
 @pytest.mark.parametrize("kind", [ed25519.Ed25519PrivateKey, ed448.Ed448PrivateKey])
-def test_a_signature_without_a_hash_is_refused(settings, mounted, caplog, kind):
+def test_a_signature_without_a_hash_is_refused(settings, mounted, kind):
     leaf = self_signed(settings, NOW - DAY, kind.generate())
     mount(mounted, leaf, leaf)
     with pytest.raises(SettingsError, match=r"such as Ed25519.*ECDSA or RSA"):
-        Certificate(replace(settings, tls=Tls("require")), "db")
-    caplog.clear()
-    Certificate(replace(settings, tls=Tls("prefer")), "db")
-    assert presented(settings) != leaf.certificate_pem
-    assert "such as Ed25519" in caplog.text
+        Certificate(settings)
 
 
 @pytest.mark.parametrize("subject", ["CN=db", "CN=another"])
 def test_pods_trust_each_other_throughout_a_self_signed_renewal(settings, mounted, tmp_path, subject):
-    early, late = (replace(settings, tls=Tls("require"), run=tmp_path / name) for name in ("early", "late"))
+    early, late = (replace(settings, run=tmp_path / name) for name in ("early", "late"))
     old, new = self_signed(settings, NOW - DAY), self_signed(settings, NOW - SECOND, subject=subject)
     mount(mounted, old, old)
     pods = []
     for one in (early, late):
         one.run.mkdir()
-        pods.append(Certificate(one, "db"))
+        pods.append(Certificate(one))
     mount(mounted, new, new)
 
     # At first, only one pod's kubelet has delivered the new files.
@@ -66,10 +62,3 @@ def test_pods_trust_each_other_throughout_a_self_signed_renewal(settings, mounte
             certificate_reload._handshake(server.context, trusted, [settings.pools])
     pods[0].check(DUE + TRUSTED_AFTER)
     assert tls.ca_file(early).read_text() == new.certificate_pem
-
-
-def test_a_restarted_agent_still_replaces_its_fallback_certificate_at_once(settings, mounted):
-    certificate_reload.ensure(settings.run, "db")
-    mount(mounted, leaf := self_signed(settings, NOW))
-    Certificate(settings, "db")
-    assert presented(settings) == leaf.certificate_pem

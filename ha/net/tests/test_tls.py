@@ -1,18 +1,19 @@
-"""Requests between agents with each `tls.mode`, and with agents of releases without TLS."""
+"""Requests between agents are encrypted and verified with each `tls.mode`."""
 
 from __future__ import annotations
 
 import socket
+import ssl
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import requests
 
 from ha.base.settings import Member, Secrets, Settings, Tls
-from ha.net import http, tls, x509
-from ha.net.certificate_reload import Certificate
+from ha.net import certificate_reload, http, tls, x509
 from ha.net.http import Answer, ConnectionFailed, Poller, RequestTimeout, Route, call, serve
 from ha.net.identity import IdentityCheck, Reply
 from ha.tests.certificates import ANOTHER, DAY, NOW, OURS, mount, names_of
@@ -42,9 +43,10 @@ def pair(settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
         def started(client: str, kind: str) -> Settings:
             names = ["other.example.org"] if kind == "other name" else names_of(settings)
-            mount(tls.MOUNTED, x509.leaf(names, NOW, DAY, ANOTHER if kind == "stranger" else OURS), OURS)
-            shown = Certificate(settings, "")
-            context = None if kind == "release" else lambda: shown.context
+            start = NOW - 2 * DAY if kind == "expired" else NOW
+            mount(tls.MOUNTED, x509.leaf(names, start, DAY, ANOTHER if kind == "stranger" else OURS), OURS)
+            shown = certificate_reload._server_context(tls.MOUNTED)
+            context = None if kind == "no TLS" else lambda: shown
             server = serve(0, ROUTES, "127.0.0.1", context=context, requires_tls=kind == "require")
             stack.callback(server.server_close)
             stack.callback(server.shutdown)
@@ -54,18 +56,9 @@ def pair(settings: Settings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         yield started
 
 
-@pytest.mark.parametrize(
-    ("client", "server"),
-    [
-        ("disable", "prefer"),
-        ("prefer", "release"),
-        ("prefer", "stranger"),
-        ("prefer", "require"),
-        ("require", "prefer"),
-        ("require", "require"),
-    ],
-)
-def test_adjacent_tls_modes_interoperate_during_a_rollout(pair: Pair, client: str, server: str) -> None:
+@pytest.mark.parametrize("client", ["prefer", "require"])
+@pytest.mark.parametrize("server", ["prefer", "require"])
+def test_the_tls_modes_interoperate_during_a_rollout(pair: Pair, client: str, server: str) -> None:
     asking = pair(client, server)
     assert call("GET", asking, "127.0.0.1", "status", 30).json() == {"a": "ż"}
     with closing(Poller(asking, "127.0.0.1", 30)) as poller:
@@ -76,27 +69,31 @@ def test_adjacent_tls_modes_interoperate_during_a_rollout(pair: Pair, client: st
         assert identity.check("127.0.0.1") is Reply.RIGHT
 
 
-@pytest.mark.parametrize("server", ["release", "stranger", "other name"])
-def test_a_client_that_requires_tls_sends_no_token_to_an_unverified_server(pair: Pair, server: str) -> None:
+@pytest.mark.parametrize("server", ["no TLS", "stranger", "other name", "expired"])
+def test_no_request_goes_to_an_unverified_server(pair: Pair, server: str) -> None:
+    asking = pair("prefer", server)
     with pytest.raises(ConnectionFailed):
-        call("GET", pair("require", server), "127.0.0.1", "status", 30)
+        call("GET", asking, "127.0.0.1", "status", 30)
+    with closing(Poller(asking, "127.0.0.1", 30)) as poller:
+        for _ in range(2):
+            with pytest.raises((ssl.SSLError, ConnectionError)):
+                poller.get("status")
+    assert IdentityCheck(asking, Member("postgres-0.x")).check("127.0.0.1") is Reply.NONE
 
 
 def test_a_server_that_requires_tls_rejects_plain_text_tokens_but_answers_probes(pair: Pair) -> None:
-    plain = pair("disable", "require")
-    assert call("GET", plain, "127.0.0.1", "status", 30).status_code == 403
-    assert call("GET", plain, "127.0.0.1", "livez", 30).ok
+    url = f"http://127.0.0.1:{pair('require', 'require').agent_port}"
+    headers = {"Authorization": "Bearer secret"}
+    assert requests.get(f"{url}/status", headers=headers, timeout=30).status_code == 403
+    assert requests.get(f"{url}/livez", timeout=30).ok
 
 
+@pytest.mark.usefixtures("trusted_agents")
 def test_an_unanswered_tls_handshake_times_out(settings: Settings) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        asking = replace(settings, agent_port=silent.getsockname()[1], tls=Tls("prefer"))
+        asking = replace(settings, agent_port=silent.getsockname()[1])
         with pytest.raises(RequestTimeout):
             call("GET", asking, "127.0.0.1", "status", 0.05)
-
-
-def test_with_tls_required_an_untrusted_server_cannot_claim_to_be_an_instance(pair: Pair) -> None:
-    assert IdentityCheck(pair("require", "stranger"), Member("postgres-0.x")).check("127.0.0.1") is Reply.NONE
 
 
 @pytest.mark.parametrize(

@@ -39,7 +39,7 @@ def test_other_content_is_unchanged(text):
 
 def test_a_pod_starts_with_an_intermediate_ca_and_does_not_reload_it(strict, mounted):
     mount(mounted, issued(strict, ISSUER), ISSUER)
-    pod = Certificate(strict, "db", changed=lambda: pytest.fail("nothing has changed"))
+    pod = Certificate(strict, changed=lambda: pytest.fail("nothing has changed"))
     pod.check(NOW)
     assert pod.warnings() == []
     assert tls.openssl_ca_file(strict) == strict.run / "ca.crt"
@@ -54,12 +54,12 @@ def test_only_what_the_intermediate_ca_has_signed_is_trusted(strict, mounted, si
     with (mounted / "tls.crt").open("a") as chain:
         chain.write(signer.certificate_pem)
     with pytest.raises(SettingsError, match=r"checked by ca\.crt"):
-        Certificate(strict, "db")
+        Certificate(strict)
 
 
 def test_a_replaced_intermediate_ca_is_trusted_until_all_pods_have_switched(strict, mounted):
     mount(mounted, issued(strict, ISSUER), ISSUER)
-    pod = Certificate(strict, "db")
+    pod = Certificate(strict)
     late_pod = pod.context
     mount(mounted, issued(strict, SIBLING, NOW), SIBLING)
     pod.check(due := NOW - x509.BACKDATED + SWITCH_AFTER)
@@ -72,7 +72,7 @@ def test_a_replaced_intermediate_ca_is_trusted_until_all_pods_have_switched(stri
 
 def test_an_unrelated_ca_is_ignored_and_reported_until_it_is_taken_back(strict, mounted):
     mount(mounted, leaf := issued(strict, ISSUER), ISSUER)
-    pod, before = Certificate(strict, "db"), certificate_reload.files(strict.run)
+    pod, before = Certificate(strict), certificate_reload.files(strict.run)
     mount(mounted, leaf, ANOTHER)
     pod.check(NOW)
     [warning] = pod.warnings()

@@ -22,6 +22,12 @@ from ha.net.kubernetes import KubernetesApi
 from ha.node import background_tasks
 from ha.node.agent import Agent
 from ha.postgres.monitoring.status import NodeStatus
+from ha.tests.certificates import install, names_of
+
+
+@pytest.fixture(autouse=True)
+def _certificate(settings: Settings) -> None:
+    install(settings.run, *names_of(settings))
 
 
 def test_every_background_task_tolerates_an_instance_without_postgresql(

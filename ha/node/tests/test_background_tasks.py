@@ -19,6 +19,7 @@ from ha.failover.election_timing import PrimaryState
 from ha.net.hosts_file import LookupResult, Names
 from ha.node.agent import Agent
 from ha.postgres.statistics import Statistics
+from ha.tests.certificates import install, names_of
 
 MAX_THREADS = 20
 STARTERS = {"on_demand", "analyze"}
@@ -61,6 +62,7 @@ class Running:
         monkeypatch.setattr(PeriodicTask, "once", run)
         monkeypatch.setattr(Names, "_find", lambda _, member: LookupResult(f"127.0.1.{member.ordinal}"))
         monkeypatch.setattr(Statistics, "has_work", lambda _: self.is_analyzing)
+        install(settings.run, *names_of(settings))
         agent = Agent(replace(settings, backup=backup_settings("volume")))
         self.instance = agent._instance
         self.instance.control.began.set()

@@ -22,6 +22,7 @@ from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.pgpool.tests.test_reconcile import nodes, view
 from ha.pgpool.tests.test_session_gate import raised
+from ha.tests.certificates import install, names_of
 
 OLD = Secrets(monitor_password="m1", todo_password="t1", pcp_password="p1", read_token="r1")
 
@@ -30,7 +31,8 @@ class Rounds:
     """Runs passes (rounds) of an agent's loop without a pgpool, and records the agent's calls to pgpool."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, run: Path) -> None:
-        self.agent = Agent(replace(SETTINGS, secrets=replace(OLD)), run)
+        install(run, *names_of(SETTINGS))
+        self.agent = Agent(replace(SETTINGS, secrets=replace(OLD), run=run), run)
         self.facts = PoolFacts(None, ())
         self.calls: list[str] = []
         monkeypatch.setattr(self.agent.pool.pgpool, "ensure_running", lambda *_: False)

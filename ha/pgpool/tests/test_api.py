@@ -6,6 +6,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,7 @@ from ha.pgpool.children import Usage
 from ha.pgpool.status import PoolFacts
 from ha.pgpool.tests.test_reconcile import nodes, view
 from ha.pgpool.tests.test_servers import RAW
+from ha.tests.certificates import install, names_of
 from ha.tests.local_http import serving
 
 SETTINGS = Settings.parse(RAW | {"port": 5432, "agent_port": 1, **GROUPS}, Secrets(), "pool-a")
@@ -63,7 +65,8 @@ def test_metrics_report_pgpools_view_the_actual_primary_and_the_actions() -> Non
 def pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Agent, str]]:
     """Return an agent whose loop does not run, and the URL of its routes."""
     monkeypatch.setattr(agent_module, "DRAIN_S", 0)
-    agent = Agent(SETTINGS, tmp_path)
+    install(tmp_path, *names_of(SETTINGS))
+    agent = Agent(replace(SETTINGS, run=tmp_path), tmp_path)
     agent.pool.facts = STALE
     with serving(routes(agent.pool, "tok")) as port:
         yield agent, f"http://127.0.0.1:{port}"

@@ -22,6 +22,7 @@ from ha.pgpool import pgbouncer_process
 from ha.pgpool.pgbouncer_process import Pgbouncer
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.tests.busy_clients import busy_clients
+from ha.tests.certificates import install, turn_on_tls
 from ha.tests.image_programs import image_program
 from ha.tests.local_postgres import free_port, local_postgres, rows
 
@@ -98,6 +99,7 @@ class Pooler(Pgbouncer):
 
 @contextmanager
 def pooler_for(server, monkeypatch, *, needs_reset=False, **changed):
+    turn_on_tls(server)
     fill = pgbouncer_process.fill
     monkeypatch.setattr(pgbouncer_process, "fill", lambda *a, **k: fill(*a, **k) + "admin_users = monitor\n")
     monkeypatch.setattr(pgbouncer_process, "PGBOUNCER", str(image_program("pgpool", "pgbouncer")))
@@ -112,6 +114,8 @@ def pooler_for(server, monkeypatch, *, needs_reset=False, **changed):
         **changed,
     )
     with tempfile.TemporaryDirectory() as run, ThreadPoolExecutor(1) as thread:
+        install(Path(run), "localhost")
+        settings = replace(settings, run=Path(run))
         pooler, stop = Pooler(settings, Pooled(port, 500, 20), Path(run), lambda: None), threading.Event()
 
         def poll():

@@ -12,6 +12,7 @@ import pytest
 from ha.base.settings import Secrets, Settings, SettingsError
 from ha.base.tests.test_settings import GROUPS
 from ha.pgpool.config import render, write
+from ha.tests.certificates import install
 
 SECRETS = Secrets(monitor_password="m1", pcp_password="p1", read_token="r1")
 TODO = {"todo": "t1"}
@@ -153,9 +154,11 @@ def test_role_names_are_quoted_and_escaped(tmp_path: Path) -> None:
     assert files["pool_passwd"].splitlines()[1:] == ["all:TEXTx", 'a"b\\:c\\\\ d:TEXTy']
 
 
-def test_clients_may_ask_for_tls(tmp_path: Path) -> None:
+def test_clients_may_ask_for_tls_and_the_instances_are_verified(tmp_path: Path) -> None:
+    install(tmp_path, "pgpool")
     write(SETTINGS, tmp_path, TODO)
     text = (tmp_path / "pgpool.conf").read_text()
+    assert f"backend_ssl = on\nbackend_ssl_ca_cert = '{tmp_path}/ca.crt'" in text
     [certificate] = re.findall(r"^ssl = on\nssl_cert = '(.*)'$", text, re.MULTILINE)
     [key] = re.findall(r"^ssl_key = '(.*)'$", text, re.MULTILINE)
     ssl.create_default_context(ssl.Purpose.CLIENT_AUTH).load_cert_chain(certificate, key)

@@ -17,6 +17,7 @@ from ha.base.settings import Member, Secrets
 from ha.pgpool import servers
 from ha.pgpool.servers import InstanceSession
 from ha.pgpool.tests.test_servers import SETTINGS
+from ha.tests.certificates import turn_on_tls
 from ha.tests.local_postgres import Postgres, local_postgres
 
 HERE = "127.0.0.1"
@@ -30,6 +31,7 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
         with closing(found.connect()) as admin:
             admin.cursor().execute("CREATE ROLE monitor LOGIN PASSWORD 'm' IN ROLE pg_monitor")
             admin.cursor().execute("CREATE DATABASE repmgr")
+        turn_on_tls(found, "postgres-0")
         yield found
 
 
@@ -44,9 +46,9 @@ def sql(postgres: Postgres) -> Iterator[Sql]:
         yield run
 
 
-def session_at(port: int) -> InstanceSession:
+def session_at(port: int, run: Path = SETTINGS.run) -> InstanceSession:
     return InstanceSession(
-        replace(SETTINGS, port=port, secrets=Secrets(monitor_password="m")), Member("postgres-0")
+        replace(SETTINGS, port=port, run=run, secrets=Secrets(monitor_password="m")), Member("postgres-0")
     )
 
 
@@ -55,7 +57,7 @@ def session(postgres: Postgres, monkeypatch: pytest.MonkeyPatch) -> Iterator[Ins
     # The options name parameters that an older local PostgreSQL lacks.
     monkeypatch.setattr(servers, "OPTIONS", "")
     monkeypatch.setattr(servers, "NODE_S", 20.0)
-    with closing(session_at(postgres.port)) as found:
+    with closing(session_at(postgres.port, postgres.folder)) as found:
         assert found.query(HERE).is_primary
         yield found
 
@@ -108,7 +110,7 @@ def test_a_late_answer_resets_the_silence_timer(
 
 def test_a_server_without_connection_slots_is_alive(session: InstanceSession, postgres: Postgres) -> None:
     others = [postgres.connect() for _ in range(4)]
-    node = session_at(postgres.port).query(HERE)
+    node = session_at(postgres.port, postgres.folder).query(HERE)
     for other in others:
         other.close()
     assert (node.full, node.is_alive, node.gone) == (True, True, False)

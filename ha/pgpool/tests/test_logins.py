@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import ssl
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
@@ -59,6 +60,7 @@ class World:
         self.declared = FakeDeclared(self.server, todo=Role(databases=("todo",)), shop=SHOP)
         self.secrets = mounted(settings.run, monitor_password="m1", todo_password="t1", read_token="r1")
         self.settings = replace(settings, secrets=self.secrets)
+        (settings.run / "ca.crt").write_text(OURS.certificate_pem)
         self.valid, self.written, self.salt = {"t1", "s1"}, 0, b"first"
         self.logins = self.start()
 
@@ -69,9 +71,9 @@ class World:
         return password in self.valid if member.name == "postgres-2" else None
 
     def _challenge(
-        self, host: str, port: int, user: str, within_s: float, context: object
+        self, host: str, port: int, user: str, within_s: float, context: ssl.SSLContext
     ) -> tuple[bytes, int]:
-        assert (context is not None) == (self.settings.tls.mode == "require")
+        assert context.get_ca_certs()
         assert host.startswith("postgres-2."), "another instance may still have the old password's salt"
         if not self.salt:
             raise ConnectionError("closed")
@@ -290,18 +292,13 @@ def test_the_verifier_decides_if_pg_hba_rejects_the_role(
     assert checker._accepts(settings.members[0], "shop", "new", "shop") is accepts
 
 
-def test_the_salt_is_fetched_and_the_password_checked_with_verified_tls_if_that_is_required(
+def test_the_salt_is_fetched_and_the_password_checked_with_verified_tls(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    strict, accepts, logins = (
-        replace(settings, tls=replace(settings.tls, mode="require")),
-        Logins._accepts,
-        [],
-    )
-    (strict.run / "ca.crt").write_text(OURS.certificate_pem)
-    world = World(strict, monkeypatch)
+    accepts, logins = Logins._accepts, []
+    world = World(settings, monkeypatch)
     world.refresh()
     assert ("shop", "s1") in world.logins.verifiers
     monkeypatch.setattr(logins_module, "ask", lambda _, **login: logins.append(login["sslmode"]) or [""])
-    assert accepts(world.logins, strict.members[0], "shop", "s1", "shop")
+    assert accepts(world.logins, settings.members[0], "shop", "s1", "shop")
     assert logins == ["verify-full"] * 2

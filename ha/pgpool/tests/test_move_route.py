@@ -13,7 +13,7 @@ from ha.pgpool.pgbouncer_process import Redirects
 
 ROUTE = {"databases": {"shop": "old"}, "roles": ["shop"], "address": "192.0.2.1", "port": 5432, "hold": False}
 PASSWORDS = {"shop": "secret", "todo": "other"}
-ON_SOURCE = Redirects({"shop": "host=192.0.2.1 port=5432 dbname='old'"}, {"shop": "secret"})
+ON_SOURCE = Redirects({"shop": "host=@kube-flask-source port=5434 dbname='old'"}, {"shop": "secret"})
 
 
 class Pooled:

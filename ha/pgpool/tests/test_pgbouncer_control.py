@@ -11,7 +11,7 @@ from typing import Any, cast
 import pytest
 
 from ha.base.settings import Pooled
-from ha.net.http import Answer, Route, serve
+from ha.net.http import Answer, Route
 from ha.pgpool import pgbouncer_control
 from ha.pgpool.pgbouncer_control import BUSY_S, SILENT_S, PooledPort, Upstream, next_upstream
 from ha.pgpool.pgbouncer_process import MAX_PEER_ID, peer_id
@@ -21,7 +21,9 @@ from ha.pgpool.tests.test_api import SETTINGS
 from ha.pgpool.tests.test_reconcile import nodes
 from ha.pgpool.upstream import LEASE_S
 from ha.postgres.sessions.sql import QueryFailed
+from ha.tests.local_http import serve_tls
 
+pytestmark = pytest.mark.usefixtures("trusted_agents")
 HERE = "127.0.0.1"
 FIRST = Upstream("postgres-0", HERE, 3)
 
@@ -127,7 +129,7 @@ class Pool:
             "/status",
             lambda _: Answer(200, {"hold_pools_s": self.hold_s, "leads": self.leads, **self.more}),
         )
-        self.primary = serve(0, [status], HERE)
+        self.primary = serve_tls(0, [status], HERE)
         settings = replace(SETTINGS, agent_port=self.primary.server_port)
         self.port = PooledPort(settings, Pooled(6432, 50, 5), run, lambda: None, SessionGate(settings, run))
         self.console = Console()

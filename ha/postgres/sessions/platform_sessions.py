@@ -77,9 +77,9 @@ SUPERUSER_PARAMETERS = PINNED_PARAMETERS | {
 """The pinned parameters for a superuser's session."""
 REFUSED_AFTER_AUTHENTICATION = re.compile(
     r'too many connections for (?:role|database) |permission denied for database|database ".*" does not exist'
-    r'|database ".*" is not currently accepting connections'
+    r'|database ".*" is not currently accepting connections|no superuser can log in through a pooler'
 )
-"""Matches the errors with which PostgreSQL refuses a session after it has accepted the password (postinit.c)."""
+"""Matches the errors with which PostgreSQL (postinit.c) or pgpool refuses a session whose password was right."""
 REFUSED_FOR_ROLE = re.compile(
     rf"{REFUSED_AFTER_AUTHENTICATION.pattern}|password authentication failed"
     r'|role ".*" is not permitted to log in|permission denied for'

@@ -17,7 +17,7 @@ import pytest
 from ha.base.settings import Settings
 from ha.postgres import server as postgres
 from ha.postgres.config.files import Admission, render_config
-from ha.postgres.conninfo import conninfo, upstream_settings
+from ha.postgres.conninfo import upstream_settings
 from ha.postgres.data_directory import Volume
 from ha.postgres.limits.backends import is_foreign_walsender
 from ha.postgres.server import clear_stale_socket
@@ -55,14 +55,10 @@ def test_pg_hba_rejects_clients_until_the_instance_is_open(
     render_config(settings, is_open=is_open)
     lines = [line.split() for line in (settings.run / "pg_hba.conf").read_text().splitlines()]
     own = "repmgr", "monitor", "repmgr.twin", "monitor.twin", "kube_flask.lookup", "kube_flask.lookup.twin"
-    own += ("/^kube_flask[.](loader|restore)[.]",)
+    own += ("/^kube_flask[.](loader|restore)[.]", "postgres")
     others = [line for line in lines if line[0] == "host" and line[2] not in own]
     assert ["host", "all", "all", "all", method] in others
     assert {line[-1] for line in others} == {method}
-
-
-def test_the_platforms_own_connections_go_without_tls(settings: Settings) -> None:
-    assert "sslmode=disable" in conninfo(settings, settings.self_member).split()
 
 
 def test_the_epoch_is_published_as_a_parameter(settings: Settings) -> None:

@@ -4,7 +4,7 @@
   number must not change in the same apply that upgrades them.
 - A cluster cannot shrink to one instance, which would have no quorum.
 - `kubectl scale` would change the pods without updating the quorum, the Secrets and the connection limits.
-- Pods that require TLS can talk only to pods that use TLS and present the same certificate.
+- Pods can talk only to pods that use TLS and present a certificate of the same CA.
 - `cluster_domain` is in the instances' and the clients' host names, and `site.name` is recorded on the volumes.
 - An installation with data of its own cannot become a standby site, and an older major version cannot run its data.
 - Kubernetes refuses other volumes only for the StatefulSet, but the ConfigMap has parameters that follow their size.
@@ -59,10 +59,14 @@ SCALE_MESSAGE = (
     "your settings, run kube-flask synth with them, and apply the manifests'"
 )
 TLS = "kube-flask/tls"
-"""An annotation on the labelled objects: `tls.mode`, a slash, and the name of the certificate's Secret."""
+"""An annotation on the labelled objects: `require/` and the name of the certificate's Secret.
+
+Release 0.16 has its `tls.mode` before the slash. Its policy, which is still in force at the upgrade, reads `require` as
+"these pods verify each other".
+"""
 TLS_MESSAGE = (
-    "'a change to or from tls.mode: require must pass through prefer with the same tls.secret: apply the manifests "
-    "with tls.mode: prefer, wait for all rollouts to finish, and then apply these'"
+    "'pods with the new tls.secret could not connect to the running ones: follow "
+    "docs/how-to/tls.md#change-the-secret; from tls.mode: disable, apply prefer with release 0.16 first'"
 )
 DOMAIN, SITE = "kube-flask/cluster-domain", "kube-flask/site"
 """Annotations on the labelled objects with `cluster_domain` and `site.name`."""
@@ -89,7 +93,7 @@ def with_policy_metadata(
 ) -> k8s.ObjectMeta:
     """Return the metadata with the labels and annotations that these policies compare, and `more` annotations."""
     labels = {**(metadata.labels or {}), NODES_LABEL: str(settings.postgres.nodes), RESIZABLE: "true"}
-    annotations = {**(metadata.annotations or {}), TLS: f"{settings.tls.mode}/{settings.tls_secret}"}
+    annotations = {**(metadata.annotations or {}), TLS: f"require/{settings.tls_secret}"}
     annotations |= {DOMAIN: settings.cluster_domain, VERSION: str(settings.postgres.version), **(more or {})}
     if settings.site.name:
         annotations[SITE] = settings.site.name
@@ -128,8 +132,8 @@ def add_immutable_settings_policies(chart: Construct, settings: Settings) -> Non
         "tls-mode",
         objects=LABELLED,
         rules=UPDATES,
-        variables={"had": _tls_of("oldObject"), "wants": _tls_of("object")},
-        expression="!(variables.had.startsWith('require/') || variables.wants.startsWith('require/'))"
+        variables={"had": _annotation_of("oldObject", TLS), "wants": _annotation_of("object", TLS)},
+        expression="variables.had == '' || variables.wants == ''"
         " || variables.had.replace('require/', 'prefer/') == variables.wants.replace('require/', 'prefer/')",
         message=TLS_MESSAGE,
     )
@@ -266,8 +270,3 @@ def _annotation_of(which: str, key: str) -> str:
 def _differs(key: str) -> str:
     old, new = (_annotation_of(which, key) for which in ("oldObject", "object"))
     return f"{old} != '' && {new} != '' && {old} != {new}"
-
-
-def _tls_of(which: str) -> str:
-    annotations = f"{which}.metadata.annotations"
-    return f"has({annotations}) && '{TLS}' in {annotations} ? string({annotations}['{TLS}']) : 'disable/'"

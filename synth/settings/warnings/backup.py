@@ -122,9 +122,9 @@ def _identity(backup: Backup) -> Iterator[str]:
 
 def _certificate(tls: Tls) -> Iterator[str]:
     """Warn about settings for a certificate that kube-flask does not issue."""
-    if not tls.secret and tls.mode != "disable":
+    if not tls.secret:
         return
-    why = f"the certificate is that of tls.secret ({tls.secret})" if tls.secret else "tls.mode is disable"
+    why = f"the certificate is that of tls.secret ({tls.secret})"
     for setting in ("names", "valid_min", "authority"):
         if getattr(tls, setting) != getattr(Tls, setting):
             yield f"tls.{setting} has no effect, because {why}"

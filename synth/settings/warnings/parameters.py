@@ -83,11 +83,6 @@ def _of_features(settings: Settings, values: Mapping[str, str]) -> Iterator[tupl
 
     if is_set("jit", on=True):
         yield "jit", "has no effect, because the image has no JIT compiler"
-    if is_set("ssl", on=False) and settings.tls.mode == "prefer":
-        yield (
-            "ssl",
-            "is off, so connections to PostgreSQL are not encrypted despite tls.mode: prefer; remove it",
-        )
     if parameters.integer_value(values, "max_stack_depth") > MAX_STACK_KB:
         yield (
             "max_stack_depth",

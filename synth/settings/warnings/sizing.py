@@ -123,10 +123,9 @@ def _rules(settings: Settings) -> Iterator[str]:
             "all of their clients or none; to limit who reaches the poolers, use network.clients"
         )
     if settings.tls.mode != "require" and any(rule.type != "host" for rule in rules):
-        counts = "without TLS" if settings.tls.mode == "disable" else "with TLS"
         yield (
             f"postgres.pg_hba: with tls.mode: {settings.tls.mode}, every client of pgpool or PgBouncer counts as "
-            f"connected {counts}; to make clients use TLS, set tls.mode: require"
+            "connected with TLS; to make clients use TLS, set tls.mode: require"
         )
     known = {
         "role": {pg_hba.ALL, "postgres", *(one.name for one in settings.logins)},
