@@ -191,8 +191,9 @@ def test_a_superuser_is_refused_and_the_monitor_is_not(target: KindTarget, clien
         {"user": user, "password": secrets[f"{user}-password"], "dbname": "postgres"}
         for user in ("postgres", "repmgr", "monitor")
     )
-    # Control: the password works on the pgpool port, so it is not the cause of the refusal below.
-    assert execute(client(target.access.clients.addresses.pool, **superuser), WHO) == [("postgres", False)]
+    # Control: the password works at the primary, so it is not the cause of the refusal below.
+    direct = target.access.clients.of(primary(target).name)
+    assert execute(client(direct, **replication, sslmode="require"), WHO) == [("repmgr", False)]
     for endpoint in pgbouncer_endpoints(target).values():
         for login in (superuser, replication):
             with pytest.raises(psycopg2.OperationalError, match=f"no such user|{REFUSED}"):

@@ -148,7 +148,7 @@ class KubeFlask(Platform, KindTarget):
 
     @property
     def superuser(self) -> Login:
-        """The login of the role `postgres`. Raises TargetError."""
+        """A superuser's login for the instances. Raises TargetError."""
         return self.superuser_login()
 
     @property

@@ -57,7 +57,7 @@ from chaos.target import (
     wait_until,
 )
 from chaos.targets import clients as platform
-from chaos.targets import health
+from chaos.targets import health, superuser_role
 from chaos.targets.application_pod import APPLICATION as APPLICATION_WORKLOAD
 from chaos.targets.application_pod import ApplicationLoad, ApplicationPod, Services, load_image
 from chaos.targets.clients import ANY_POOL, TODO, Clients, Role
@@ -351,11 +351,18 @@ class KindTarget(KubernetesTarget):
         admin = Superuser(clients.addresses.direct, self.superuser_login(), history, run, load)
         return bulk_load(BulkLoad(admin, parameters(clients.pgpool, clients.login("todo-rw")), size_mb))
 
-    def superuser_login(self) -> Login:
-        """Return the login of the role `postgres`. Raises TargetError."""
+    def replication_login(self) -> Login:
+        """Return the login of the superuser `repmgr`, which works only directly at an instance. Raises TargetError."""
         with kube_errors_as():
-            password = self.access.kube.secret(TODO.secret)["postgres-password"]
-        return Login("postgres", password, self._role.database, options=self.access.clients.options)
+            password = self.access.kube.secret(TODO.secret)["repmgr-password"]
+        return Login("repmgr", password, "repmgr", options={"sslmode": "require"})
+
+    def superuser_login(self) -> Login:
+        """Return a superuser's login for the instances, which ends with the target. Raises TargetError."""
+        own, direct = self.replication_login(), self.access.clients.direct
+        password = superuser_role.admit(direct, own)
+        self._stack.callback(superuser_role.lock_out, direct, own)
+        return Login(superuser_role.NAME, password, self._role.database, options=self.access.clients.options)
 
     def troubles(self) -> list[str]:
         """Return one message per health problem. Raises TargetError unless the target has been entered.

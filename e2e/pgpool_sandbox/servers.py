@@ -15,6 +15,7 @@ from ha.base.settings import Secrets, Settings
 from ha.databases.scram import verifier_of
 from ha.pgpool import config
 from ha.pgpool.process import FAST_STOP_S
+from ha.tests.certificates import install
 
 POOLER, PORT, READ_PORT = "127.0.0.1", 5432, 5433
 INSTANCES = {"postgres-0": "127.0.0.2", "postgres-1": "127.0.0.3"}
@@ -121,6 +122,9 @@ def running(folder: Path, log: Path, **overrides: str) -> Iterator[None]:
     verifier = verifier_of(PASSWORD, b"0123456789abcdef", 4096)
     with ExitStack() as stack:
         _run("initdb", "--no-sync", "--auth-local=trust", "--auth-host=scram-sha-256", "--no-locale", primary)
+        certificate, key = install(folder, "localhost", *INSTANCES)
+        with (primary / "postgresql.conf").open("a") as parameters:
+            parameters.write(f"ssl = on\nssl_cert_file = '{certificate}'\nssl_key_file = '{key}'\n")
         sockets = stack.enter_context(_postgres(primary, primary_address))
         with (
             closing(psycopg2.connect(host=str(sockets), dbname="postgres")) as admin,

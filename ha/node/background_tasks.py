@@ -81,7 +81,7 @@ class BackgroundTasks:
         self._absence, self._rollout = AbsenceAnnotation(settings.me, api), RolloutOrder(settings.me, api)
         self._unreachable = UnreachablePods(settings, instance.reachability, self._other_voters, api)
         self._data = DataAnnotations(instance.status, settings.volume, api)
-        self.certificate = Certificate(settings, settings.self_member.host, instance.server.reload)
+        self.certificate = Certificate(settings, instance.server.reload)
         self.history = History(settings.volume, instance.failovers, instance.decisions)
         self._dead_walsenders = DeadWalsenders(settings)
 

@@ -1,16 +1,14 @@
 """During a move, relay whole sessions to the source until the switch, and to this pod's pgpool afterwards.
 
-The server authenticates the client, and TLS passes through, so every driver works as it does without the relay. This
-program is a child of the pooler agent (move_route.py), which writes each new `Destination` to its standard input.
+The server authenticates the client, and TLS passes through, so every driver works as it does without the relay. It runs
+in the process of move_tunnel.py.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 import resource
 import socket
-import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
@@ -18,7 +16,9 @@ from dataclasses import dataclass, field
 __all__ = [
     "CLOSED",
     "FORWARDED",
+    "STARTUP_S",
     "Destination",
+    "Relay",
     "Stream",
     "listen",
     "open_stream",
@@ -215,7 +215,7 @@ class Relay:
                 server[1].close()
                 server, to = await self._connect(client, cleanup, is_forwarded=is_forwarded)
             if to.requires_tls:
-                raise Refused("move.from has sslmode=require, so connect with TLS until the switch")
+                raise Refused("TLS is required by tls.mode or by move.from, so connect with sslmode=require")
             server[1].write(renamed(startup, to.databases))
         await pipe(client, server)
 
@@ -241,17 +241,3 @@ class Relay:
         self._sessions[server[1]] = (to.address, to.port), is_forwarded
         cleanup.callback(self._sessions.pop, server[1])
         return server, to
-
-
-async def _main(port: int) -> None:
-    relay, orders = Relay(), asyncio.StreamReader(limit=1 << 20)
-    await asyncio.get_running_loop().connect_read_pipe(
-        lambda: asyncio.StreamReaderProtocol(orders), sys.stdin
-    )
-    await listen(port, relay.serve)
-    async for line in orders:
-        relay.lead_to(Destination(**json.loads(line)))
-
-
-if __name__ == "__main__":
-    asyncio.run(_main(int(sys.argv[1])))

@@ -154,7 +154,7 @@ class Settings:
         self.monitoring.check(self.databases)
         validate_databases(self.all_databases, self.roles, self.postgres.packages, self.postgres.version)
         require_reachable(self.network, self.pgpool, self.monitoring)
-        self.move.check(self.databases, self.logins, self.tls.mode)
+        self.move.check(self.databases, self.logins)
         owners = {name: one.owner or name for name, one in self.databases.items()}
         self.move.check_owners(owners, [name for name, role in self.roles.items() if not role.login])
         restore = self.restore
@@ -314,8 +314,8 @@ class Settings:
         """Check `postgres.parameters` against kube-flask's minimum values, the memory limits and the volume size."""
         parameters.require_minimums(configured, self.postgres.nodes, self.max_connections)
         ssl = parameters.normalized(configured).get("ssl", "on")
-        why = f"is {ssl!r}, so with tls.mode: require nothing could connect; remove it"
-        require(self.tls.mode != "require" or known()["ssl"].is_on(ssl), "postgres.parameters.ssl", why)
+        why = f"is {ssl!r}, so the pods could not connect to PostgreSQL; remove it"
+        require(known()["ssl"].is_on(ssl), "postgres.parameters.ssl", why)
         maximum, need = self.connection_limit, self.postgres_memory_mb
         self._check_memory_limit(
             "postgres", self.postgres.resources, need, f"{maximum} connections and postgres.parameters"
@@ -367,8 +367,8 @@ class Settings:
 
     @property
     def tls_secret(self) -> str:
-        """The Secret with the certificate that all components present; empty if each pod generates its own."""
-        return self.tls.secret or ("" if self.tls.mode == "disable" else f"{self.secret}-tls")
+        """The Secret with the certificate that all components present."""
+        return self.tls.secret or f"{self.secret}-tls"
 
     @property
     def all_databases(self) -> dict[str, Database]:

@@ -1,4 +1,4 @@
-"""Which pods get which TLS files, depending on `tls.mode` and `tls.secret`, and how the certificate is renewed."""
+"""Which pods get which TLS files, depending on `tls.secret`, and how the certificate is renewed."""
 
 from __future__ import annotations
 
@@ -10,16 +10,10 @@ from synth.tests.platform import synthesized
 
 
 @pytest.mark.parametrize(
-    ("sets", "secret", "is_made", "is_optional"),
-    [
-        (["tls.mode=disable"], None, False, None),
-        (["tls.mode=require"], "kube-flask-tls", True, False),
-        (["tls.mode=require", "tls.secret=own"], "own", False, False),
-    ],
+    ("sets", "secret", "is_made"),
+    [(["tls.mode=prefer"], "kube-flask-tls", True), (["tls.mode=require", "tls.secret=own"], "own", False)],
 )
-def test_where_the_certificate_comes_from(
-    sets: list[str], secret: str | None, is_made: bool, is_optional: bool | None
-) -> None:
+def test_where_the_certificate_comes_from(sets: list[str], secret: str, is_made: bool) -> None:
     platform = synthesized(*sets)
     assert ("certificates" in [one["metadata"]["name"] for one in platform.of_kind("CronJob")]) is is_made
     for name, keys in (("pgpool", ["tls.crt", "tls.key", "ca.crt"]), ("todo", ["ca.crt"])):
@@ -27,7 +21,8 @@ def test_where_the_certificate_comes_from(
         found = [
             (one["secretName"], one["optional"], [item["key"] for item in one["items"]]) for one in mounted
         ]
-        assert found == ([(secret, is_optional, keys)] if secret else [])
+        assert found == [(secret, False, keys)]
+    assert "sslmode=verify-full" in str(platform.pod("todo").spec)
 
 
 def test_the_certificate_covers_all_services_and_the_extra_names() -> None:
@@ -55,7 +50,7 @@ def test_only_a_short_lived_certificate_needs_permission_to_delete_jobs(
     assert ("--forget=" in str(platform.of_kind("CronJob"))) is is_short
 
 
-@pytest.mark.parametrize("wrong", ["tls.mode=off", "tls.valid_min=5", "tls.names=[10.0.0.0/8]"])
+@pytest.mark.parametrize("wrong", ["tls.mode=disable", "tls.valid_min=5", "tls.names=[10.0.0.0/8]"])
 def test_invalid_tls_settings_are_rejected(wrong: str) -> None:
     with pytest.raises(UsageError, match=wrong.partition("=")[0]):
         load(sets=[wrong])
