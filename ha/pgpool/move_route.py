@@ -30,6 +30,7 @@ __all__ = ["MoveRoute", "RelayProcess", "destination", "is_held", "next_redirect
 
 log = logging.getLogger("ha.pooled")
 RELAY_PORT = 5434
+ENCRYPTING = ("require", "verify-ca", "verify-full")
 REQUEST_S, DRAIN_S = 1.0, 0.5
 MAX_HOLD_S = 25.0
 """A hold pauses all databases, so it ends after this time even if no primary releases it."""
@@ -65,7 +66,7 @@ def destination(
         )
     others = {ours: theirs for ours, theirs in route["databases"].items() if ours != theirs}
     return Destination(
-        route["address"], int(route["port"]), others, sslmode == "require", takes_forwarded=True
+        route["address"], int(route["port"]), others, sslmode in ENCRYPTING, takes_forwarded=True
     )
 
 
@@ -130,10 +131,10 @@ class MoveRoute:
                 self._pooled.redirect(redirects, hold=hold, hold_s=math.ceil(route.get("hold_s", 0)))
 
     def _lead(self, relay: RelayProcess, route: Mapping[str, Any] | None, *, hold: bool) -> None:
-        sslmode = (self._settings.move or {}).get("sslmode", "")
-        source = (
-            Source(route["address"], int(route["port"]), sslmode) if route and "databases" in route else None
-        )
+        move, source = self._settings.move or {}, None
+        sslmode = move.get("sslmode", "")
+        if route and "databases" in route:
+            source = Source(route["address"], int(route["port"]), sslmode, move.get("ca", ""))
         # The source knows nothing of `tls.mode`, so the relay refuses the clients that kube-flask would refuse.
         of_clients = "require" if self._settings.tls.mode == "require" else sslmode
         relay.lead_to(destination(route, self._settings.port, of_clients, hold=hold), source)

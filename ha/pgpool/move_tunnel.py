@@ -13,6 +13,7 @@ import ssl
 import sys
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import cache
 
 from ha.pgpool.move_relay import CLOSED, STARTUP_S, Destination, Relay, Stream, listen, open_stream, pipe
 
@@ -25,11 +26,24 @@ SSL_REQUEST = (8).to_bytes(4) + (80877103).to_bytes(4)
 
 @dataclass(frozen=True)
 class Source:
-    """The source's primary, and libpq's `sslmode` for it. No mode verifies its certificate here."""
+    """The source's primary, libpq's `sslmode` for it, and its CAs if that mode verifies. The name is not checked."""
 
     address: str
     port: int
     sslmode: str
+    ca: str = ""
+
+
+@cache
+def _context(ca: str) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    if ca:
+        context.load_verify_locations(cadata=ca)
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    else:
+        context.verify_mode = ssl.CERT_NONE
+    return context
 
 
 class Tunnel:
@@ -39,8 +53,6 @@ class Tunnel:
         self._source: Source | None = None
         self._is_known = asyncio.Event()
         self._open = set[asyncio.StreamWriter]()
-        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._context.check_hostname, self._context.verify_mode = False, ssl.CERT_NONE
 
     def lead_to(self, source: Source) -> None:
         """Set the source. Close the connections to its former primary."""
@@ -70,11 +82,14 @@ class Tunnel:
             writer.write(SSL_REQUEST)
             # More than one byte would be clear text that is later taken for a part of the encrypted session.
             answer = await reader.read(2)
-            if answer == b"S":
-                await writer.start_tls(self._context)
-            elif answer != b"N" or source.sslmode != "prefer":
-                print(f"the source offers no TLS, but move.from has sslmode={source.sslmode}", flush=True)
-                raise ConnectionRefusedError
+            try:
+                if answer == b"S":
+                    await writer.start_tls(_context(source.ca))
+                elif answer != b"N" or source.sslmode != "prefer":
+                    raise ConnectionRefusedError("it offers none")
+            except OSError as error:
+                print(f"no TLS with the source for sslmode={source.sslmode}: {error}", flush=True)
+                raise
         return reader, writer
 
 

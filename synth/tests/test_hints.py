@@ -47,7 +47,7 @@ HINTS = {
     "standby: {s3_wal_path: x}": "a standby `site`; see docs/how-to/standby-site.md",
     "apiVersion: v1\nkind: ConfigMap": "is a Kubernetes manifest",
     "tls: {mode: required}": "(did you mean require?)",
-    "tls: {mode: off}": "is a word that YAML reads as false; write disable or",
+    "tls: {mode: off}": "is a word that YAML reads as false; write prefer or",
     "preset: [gke]": "preset is ['gke']; write ",
     "databases: [{name: shop}]": "databases is a list; write {NAME: {}}",
     "databases: 5\ndatabases.shop: {}": "databases is 5; write a map",

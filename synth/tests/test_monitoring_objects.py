@@ -60,20 +60,14 @@ def test_the_objects_follow_the_name_and_have_the_labels():
 
 
 @pytest.mark.parametrize(
-    ("sets", "scheme", "ca"),
-    [
-        ([], "https", "kube-flask-tls"),
-        (["tls.mode=disable"], None, None),
-        (["tls.secret=mine"], "https", None),
-        (["tls.secret=mine", "tls.mode=require"], "https", "mine"),
-    ],
+    ("sets", "ca"), [([], "kube-flask-tls"), (["tls.secret=mine", "tls.mode=prefer"], "mine")]
 )
-def test_the_pod_monitor_needs_only_a_ca_that_exists(sets, scheme, ca):
+def test_the_pod_monitor_verifies_the_agents(sets, ca):
     from synth.constructs.monitoring import pod_monitor
 
     agent, _ = pod_monitor(load(sets=sets))["podMetricsEndpoints"]
-    assert agent.get("scheme") == scheme
-    assert agent.get("tlsConfig", {}).get("ca") == (ca and {"secret": {"name": ca, "key": "ca.crt"}})
+    assert agent["scheme"] == "https"
+    assert agent["tlsConfig"]["ca"] == {"secret": {"name": ca, "key": "ca.crt"}}
 
 
 def test_every_alert_reads_only_its_own_deployment():

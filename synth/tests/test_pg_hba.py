@@ -86,13 +86,18 @@ def test_pgpool_must_be_able_to_check_the_password_of_a_role_that_has_other_data
         assert given(rule, sets=two).postgres.pg_hba == (rule,)
 
 
+def test_no_rule_can_admit_postgres() -> None:
+    given("host all postgres all reject")
+    with pytest.raises(UsageError, match="postgres cannot log in over the network"):
+        given("host all postgres all scram-sha-256")
+
+
 @pytest.mark.parametrize(
     ("rule", "mode", "expected"),
     [
         ("host all postgres all reject", "prefer", []),
         (SHOP, "require", ["has the pooler pod's address"]),
         ("hostssl shop shop all scram-sha-256", "prefer", ["counts as connected with TLS"]),
-        ("hostssl shop shop all scram-sha-256", "disable", ["counts as connected without TLS"]),
         ("host shpo +shp all reject", "prefer", ["do not declare: shp;", "do not declare: shpo;"]),
     ],
 )

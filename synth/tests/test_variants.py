@@ -72,7 +72,8 @@ def test_the_application_connects_to_the_poolers(platform: Platform) -> None:
     assert config(platform)["pools"] == pools
     assert (
         dsn(platform)
-        == f"postgresql+psycopg2://todo@{pools.replace('.', '-rw.', 1)}:5432/todo?sslmode=prefer"
+        == f"postgresql+psycopg2://todo@{pools.replace('.', '-rw.', 1)}:5432/todo?sslmode=verify-full"
+        "&sslrootcert=/etc/kube-flask/tls/ca.crt&require_auth=scram-sha-256"
     )
 
 
@@ -334,7 +335,7 @@ def test_without_the_cluster_page_the_application_has_no_token(changed: Platform
 def test_a_custom_certificate_is_mounted_where_the_agent_reads_it(changed: Platform) -> None:
     nodes = changed.pod("postgres").spec
     (volume,) = (volume["secret"] for volume in nodes["volumes"] if volume["name"] == "tls")
-    assert (volume["secretName"], volume["optional"]) == ("shop-tls", True)
+    assert (volume["secretName"], volume["optional"]) == ("shop-tls", False)
     (mount,) = (mount for mount in nodes["containers"][0]["volumeMounts"] if mount["name"] == "tls")
     assert Path(mount["mountPath"]) == MOUNTED
     assert [item["path"] for item in volume["items"]] == [CERTIFICATE, KEY, CA_FILE]

@@ -1,10 +1,13 @@
 """The pooler's side of a move: which entries PgBouncer gets, and how long it holds its clients."""
 
 import json
+from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
+from ha.base.settings import Tls
 from ha.net.http import ConnectionFailed, Response
 from ha.pgpool import move_route
 from ha.pgpool.move_relay import Destination, renamed
@@ -71,6 +74,17 @@ def test_a_hold_expires(poll, monkeypatch):
 )
 def test_a_pause_holds_up_to_its_limit_while_a_primary_confirms_it(hold_s, held_s, silent_s, expected):
     assert is_held({"hold_s": hold_s} if hold_s else {}, held_s, silent_s) == expected
+
+
+@pytest.mark.parametrize(
+    ("mode", "sslmode", "expected"),
+    [("prefer", "prefer", False), ("require", "prefer", True), ("prefer", "verify-full", True)],
+)
+def test_the_relay_requires_tls_if_the_platform_or_the_source_does(settings, mode, sslmode, expected):
+    relay, changed = Mock(), replace(settings, tls=Tls(mode), move={"sslmode": sslmode})
+    MoveRoute(changed, Mock(), Mock(), Mock())._lead(relay, ROUTE, hold=False)
+    to, source = relay.lead_to.call_args.args
+    assert (to.requires_tls, source.sslmode) == (expected, sslmode)
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from ha.pgpool.move_relay import Destination
 from ha.pgpool.move_route import RelayProcess, next_redirects
 from ha.pgpool.move_tunnel import Source
 from ha.pgpool.tests.test_budget_with_pgbouncer import HERE, pooler_for, server
-from ha.tests.certificates import ANOTHER, turn_on_tls
+from ha.tests.certificates import ANOTHER, OURS, turn_on_tls
 from ha.tests.local_postgres import free_port, local_postgres
 from ha.tests.waiting import until
 
@@ -19,12 +19,12 @@ WHERE = "SELECT inet_server_port(), ssl FROM pg_stat_ssl WHERE pid = pg_backend_
 
 
 @contextmanager
-def moving(pooler, source, sslmode, monkeypatch):
+def moving(pooler, source, sslmode, monkeypatch, ca=""):
     """Send the database `moving` to the source."""
     port = free_port()
     monkeypatch.setattr("ha.pgpool.move_route.RELAY_PORT", port)
     relay, route = RelayProcess(port), {"databases": {"moving": "postgres"}, "roles": ["mover"]}
-    relay.lead_to(Destination(), Source(HERE, source.port, sslmode))
+    relay.lead_to(Destination(), Source(HERE, source.port, sslmode, ca))
     try:
         with open("/proc/net/unix") as sockets:
             until(lambda: (sockets.seek(0), f"source/.s.PGSQL.{port}" in sockets.read())[1], 30)
@@ -52,8 +52,13 @@ def test_a_move_reaches_its_source_as_move_from_says(server, new_database, monke
             waits_for_a_server(pooler, "mover", "moving")
         turn_on_tls(source)
         for sslmode, is_encrypted in (("require", True), ("prefer", True), ("disable", False)):
-            with pooler_for(server, monkeypatch) as other, moving(other, source, sslmode, monkeypatch):
+            with pooler_for(server, monkeypatch) as other, moving(other, source, sslmode, monkeypatch, ca=""):
                 assert other.run("mover", "moving", WHERE) == [(source.port, is_encrypted)]
+        with pooler_for(server, monkeypatch) as other:
+            with moving(other, source, "verify-ca", monkeypatch, OURS.certificate_pem):
+                assert other.run("mover", "moving", WHERE) == [(source.port, True)]
+            with moving(other, source, "verify-ca", monkeypatch, ANOTHER.certificate_pem):
+                waits_for_a_server(other, "mover", "moving")
 
 
 def test_an_instance_of_another_ca_gets_no_login_during_a_move(server, monkeypatch):
