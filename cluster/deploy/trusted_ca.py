@@ -21,7 +21,9 @@ Name = tuple[bytes, ...]
 
 def internal_names(settings: Settings) -> list[str]:
     """Return the host names that the pods verify (ha/net/certificate_reload.py)."""
-    readers = (f"postgres-reader-{number}.postgres-reader" for number in range(settings.postgres.readers))
+    readers = (
+        f"postgres-reader-{number}.postgres-reader" for number in range(settings.postgres.readers or 0)
+    )
     backup = ["backup"] if settings.backup.kind == "volume" else []
     return [*settings.members, *map(settings.host, ("pgpool", *readers, *backup))]
 
