@@ -41,7 +41,7 @@ MAY = "SELECT has_table_privilege('old', 'SELECT'), has_table_privilege('old', '
 
 
 def wanted(**access: str) -> dict[str, object]:
-    return {"databases": {"shop": {}}, "roles": {"report": {"access": access}}}
+    return {"databases": {"shop": {}}, "roles": {"report": {"databases": ["shop"], "access": access}}}
 
 
 def test_access_follows_the_settings(target: KindTarget, kubectl: Kubectl, settings: Settings) -> None:

@@ -20,10 +20,13 @@ pytestmark = [pytest.mark.full, pytest.mark.upgrade, pytest.mark.only_on("kind")
 
 NAMESPACE = "old-rights"
 KEPT = (
-    *("timing=safe", "databases.shop=", "databases.hr=", "roles.any="),
+    *("timing=safe", "databases.shop=", "databases.hr=", "roles.any.databases=shop,hr"),
     *("roles.readers.login=false", "roles.readers.access={shop: read}", "roles.ann.in=readers"),
 )
-DELETED = ("roles.bob.in=readers", "roles.ci.createdb=true", "databases.stock=", "roles.ann.databases=stock")
+DELETED = (
+    *("roles.bob.in=readers", "roles.ci.createdb=true", "databases.stock=", "roles.ann.databases=stock"),
+    "roles.any.databases=shop,hr,stock",
+)
 BY_HAND = (
     "CREATE ROLE guest LOGIN PASSWORD 'guest' IN ROLE readers",
     "GRANT CONNECT ON DATABASE hr TO ann, bob",
@@ -45,7 +48,7 @@ LOGINS = {
     "ci postgres": "SELECT 1 / rolcreatedb::int FROM pg_roles WHERE rolname = user",
 }
 """A statement for each role and database."""
-LEFT_BEHIND = {"any stock", "ann stock", "bob shop", "ci postgres"}
+LEFT_BEHIND = {"any stock", "ann stock", "bob shop", "bob hr", "ci postgres"}
 
 
 @pytest.fixture
@@ -99,7 +102,7 @@ def install_release(platform: UpgradedDeployment) -> dict[str, str]:
     known = passwords(deployment)
     eventually(lambda: refused(platform, known), set().__eq__, within=DEADLINES.healthy)
     # The new role shows that the agent has applied the change.
-    apply("roles.sign=")
+    apply("roles.sign.databases=hr")
     connects = "SELECT to_json(has_database_privilege('sign', 'hr', 'CONNECT'))"
     eventually(lambda: deployment.sql(primary, connects), bool, within=DEADLINES.healthy)
     return known
@@ -111,7 +114,7 @@ def test_every_login_works_after_the_upgrade_until_the_reported_commands_are_run
     deployment, known = platform.deployment, install_release(platform)
     assert (refused(platform, known), commands(deployment)) == (set(), [])
     stop_pods(deployment)
-    deployment.apply(*KEPT, "roles.sign=")
+    deployment.apply(*KEPT, "roles.sign.databases=hr")
     primary = deployment.healthy_primary()
     # The two deleted roles, and the deleted database.
     reported = eventually(

@@ -52,9 +52,10 @@ def translate_databases(draft: Draft) -> dict[str, str]:
         draft.set(f"roles.{role}.connections", limit, key)
     _custom_users(draft)
     found = {name: source} | _scripts(draft, role)
+    owners = {one.get("owner", database) for database, one in draft.value("databases").items()}
     for other, attributes in draft.value("roles").items():
-        # Unlike a plain login role, a role with attributes has only the databases that it names.
-        if attributes and other != role:
+        # In the chart, every role may connect to every database. A plain owner needs only its own.
+        if other != role and (attributes or other not in owners):
             draft.set(f"roles.{other}.databases", list(found))
     return found
 

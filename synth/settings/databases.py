@@ -23,6 +23,7 @@ __all__ = [
     "PasswordSource",
     "Role",
     "RoleName",
+    "check_named_databases",
     "granted_roles",
     "logins",
     "validate_databases",
@@ -141,7 +142,7 @@ class Role:
     """Roles granted to this role: other configured roles, or predefined ones such as `pg_read_all_data`."""
     databases: tuple[DatabaseName, ...] = ()
     """Databases that the role may connect to, besides those it owns or has in `access`.
-    If it has none of these, it may connect to all configured databases, unless it is a group or has `createdb` or
+    A login role must name a database in one of these ways, itself or through a group, unless it has `createdb` or
     `createrole`.
     """
     connections: Annotated[int, IntRange(0, 10000)] = 0
@@ -192,8 +193,6 @@ class Login:
     name: str
     role: Role
     databases: tuple[str, ...]
-    names_no_database: bool = False
-    """Whether it has all databases only because the settings name none for it."""
 
 
 def validate_databases(
@@ -236,8 +235,7 @@ def validate_databases(
 
 def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iterator[Login]:
     """Yield every role, including group roles and the database owners that are not listed in `roles`."""
-    plain, every_database = Role(), tuple(databases)
-    groups = {name for name, role in roles.items() if not role.login}
+    plain = Role()
     owned: dict[str, list[str]] = {}
     for name, database in databases.items():
         owned.setdefault(database.owner or name, []).append(name)
@@ -247,20 +245,39 @@ def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iter
             role = replace(
                 role, member_of=(role.twin_of,), secret_keys=roles.get(role.twin_of, plain).secret_keys
             )
-        acts_as = role.twin_of or name
-        original = roles.get(acts_as, plain)
-        sources = {acts_as: original} | {
-            one: roles[one] for one in sorted(groups and groups & granted_roles(acts_as, roles))
-        }
         named = dict.fromkeys(
             database
-            for one, source in sources.items()
+            for one, source in _with_groups(role.twin_of or name, roles).items()
             for database in (*owned.get(one, ()), *source.databases, *source.granted_access)
         )
-        # A group's member never gets all databases, or revoking the group's last access would open them.
-        is_member = len(sources) > 1
-        names_none = original.login and not (named or original.access or original.attributes or is_member)
-        yield Login(name, role, every_database if names_none else tuple(named), names_none)
+        yield Login(name, role, tuple(named))
+
+
+def _with_groups(name: str, roles: Mapping[str, Role]) -> dict[str, Role]:
+    """Return a role and the group roles whose databases it gets."""
+    groups = (one for one in sorted(granted_roles(name, roles)) if one in roles and not roles[one].login)
+    return {name: roles.get(name, Role())} | {one: roles[one] for one in groups}
+
+
+def check_named_databases(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None:
+    """Raise SettingsError for the login roles that name no database, with the setting that keeps their rights."""
+    alone, members = list[str](), list[str]()
+    for one in logins(databases, roles) if databases else ():
+        if one.role.login and not (one.databases or one.role.twin_of or one.role.attributes):
+            sources = _with_groups(one.name, roles)
+            if not any(source.access for source in sources.values()):
+                (members if len(sources) > 1 else alone).append(one.name)
+    if not (names := alone or members):
+        return
+    every, none = f"`databases: [{', '.join(databases)}]`", f"`access: {{{next(iter(databases))}: none}}`"
+    remedy = (
+        f"{every} keeps the rights that such a role had in 0.16.0, and {none} gives it no database"
+        if alone
+        else f"Its groups name none either; {none} keeps it without a database"
+    )
+    others = f". The same applies to {', '.join(names[1:])}" if names[1:] else ""
+    why = f"is missing; list the databases that this role may connect to. {remedy}{others}"
+    raise SettingsError(f"roles.{names[0]}.databases", why)
 
 
 def granted_roles(name: str, roles: Mapping[str, Role]) -> set[str]:

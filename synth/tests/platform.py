@@ -35,6 +35,7 @@ VARIANTS: dict[str, dict[str, Any]] = {
             "databases.shop.extensions=pg_trgm",
             "databases.blog=",
             "roles.report.in=pg_read_all_data",
+            "roles.report.databases=shop",
             "postgres.parameters.work_mem=16MB",
             "postgres.pods.priority_class=databases",
         ]

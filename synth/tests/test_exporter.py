@@ -84,7 +84,7 @@ def test_the_exporter_gets_none_of_an_applications_libpq_variables(with_exporter
 
 
 def test_only_the_exporter_role_uses_the_exporter_database_and_no_other() -> None:
-    declared = databases_json(load(sets=[ON, "roles.report.in=pg_read_all_data"]))
+    declared = databases_json(load(sets=[ON, "roles.report.databases=todo"]))
     role = declared["roles"]["exporter"]
     assert (role["secret"], role["in"], role["databases"]) == ("db-exporter", ["pg_monitor"], ["exporter"])
     assert declared["databases"]["exporter"]["extensions"] == ["pg_stat_statements"]
@@ -93,7 +93,7 @@ def test_only_the_exporter_role_uses_the_exporter_database_and_no_other() -> Non
 
 @pytest.mark.parametrize("group", ["pg_monitor", "pg_read_all_data"])
 def test_a_configured_role_named_exporter_keeps_its_settings(group: str) -> None:
-    given = [f"roles.exporter.in={group}", "roles.exporter.connections=9"]
+    given = [f"roles.exporter.in={group}", "roles.exporter.connections=9", "roles.exporter.databases=todo"]
     role = databases_json(load(sets=[ON, *given]))["roles"]["exporter"]
     assert sorted(role["in"]) == sorted({group, "pg_monitor"})
     assert (role["connections"], role["databases"]) == (9, ["todo", "exporter"])

@@ -14,7 +14,7 @@ from synth.settings.load import UsageError, from_mapping, load
         {},
         {"preset": "gke", "postgres": {"nodes": 5}},
         {"namespace": "shop", "images": {"tag": "mine"}, "databases": {"shop": None}},
-        {"postgres.resources.memory": "8Gi", "roles": {"report": {"in": ["pg_read_all_data"]}}},
+        {"postgres.resources.memory": "8Gi", "roles": {"report": {"in": ["pg_monitor"], "createdb": True}}},
     ],
 )
 def test_a_mapping_means_what_the_same_file_means(values, tmp_path):

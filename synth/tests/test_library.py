@@ -18,7 +18,12 @@ PATCHES = {
 DEMO = {"patches": PATCHES, "monitoring": {"pod_monitor": True}}
 OPTIONS = "argocd.argoproj.io/sync-options"
 UNSAFE = {"preset": "kind", "timing": {"profile": "bitnami", "allow_unsafe": True}}
-SHOP = {"name": "shop", "databases": {"my_shop": {}}, "roles": {"report": {}}, "todo": {"enabled": False}}
+SHOP = {
+    "name": "shop",
+    "databases": {"my_shop": {}},
+    "roles": {"report": {"databases": ["my_shop"]}},
+    "todo": {"enabled": False},
+}
 
 
 @pytest.fixture(scope="module")

@@ -174,7 +174,7 @@ INVALID = {
     "postgres: {parameters: {statement_timeout: 1:30}}": "statement_timeout is '1:30'; write 90s",
     "postgres: {parameters: {max_wal_size: 50GB}}": "max_wal_size is 50GB, which does not fit storage.size",
     "secret: db-shop\ndatabases: {shop: {}}": "secret results in the Secret db-shop, which belongs to the role shop",
-    "secret: db\nroles: {backup: {}}": "secret results in the Secret db-backup, which belongs to the role backup",
+    "secret: db\ndatabases: {backup: {}}": "secret results in the Secret db-backup, which belongs to the role backup",
     "namespace: {name: x}": "namespace is one value, not a group; write text",
     "namespace: My_Shop": "namespace is 'My_Shop'; write the name of a namespace",
     "images: {tag: 1.10}": "images.tag is 1.10, which YAML reads as the number 1.1; put it in quotes",
@@ -289,7 +289,7 @@ def test_databases_roles_and_parameters_have_user_defined_keys(file: File) -> No
 databases:
   shop: {owner: seller, extensions: [pg_trgm], locale: de_DE.UTF-8}
   blog:
-roles: {report: {in: [pg_read_all_data], connections: 20}}
+roles: {report: {in: [pg_read_all_data], databases: [shop], connections: 20}}
 postgres: {parameters: {jit: off, auto_explain.log_min_duration: 250, session_preload_libraries: auto_explain}}
 """
     given = load(file=file(text), sets=["databases.blog.owner=writer", "postgres.parameters.work_mem=16MB"])

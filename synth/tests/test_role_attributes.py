@@ -17,7 +17,7 @@ def test_groups_and_creators_get_only_the_databases_that_are_named():
         "readers": {"login": False, "access": {"hr": "read"}},
         "empty": {"login": False},
         "app": {"in": ["owners", "readers"]},
-        "revoked": {"in": ["empty", "pg_read_all_data"]},
+        "revoked": {"in": ["empty", "pg_read_all_data"], "access": {"shop": "none"}},
         "ci": {"createdb": True, "createrole": True},
         "ci_2": {"twin_of": "ci"},
     }

@@ -133,7 +133,10 @@ def test_reserved_connections_come_out_of_the_poolers_share() -> None:
             "raise postgres.resources.memory,",
         ),
         (["postgres.resources.memory_limit=64Gi"], "follow the request postgres.resources.memory (1Gi)"),
-        (["roles.report.connections=900"], "is 900, but max_connections is 790"),
+        (
+            ["roles.report.connections=900", "roles.report.createdb=true"],
+            "is 900, but max_connections is 790",
+        ),
         ([f"{P}jit=true"], "jit has no effect"),
         ([f"{P}log_filename=a.log"], "log_filename has no effect"),
         ([f"{P}log_destination=jsonlog"], "can only be stderr"),

@@ -19,7 +19,7 @@ VALID = {
     "postgres": {"resources": {"cpu": 2, "memory": "4Gi"}, "parameters": {"jit": False, "work_mem": "8MB"}},
     "pgpool": {"pods": {"tolerations": [{"key": "db", "effect": "NoExecute", "tolerationSeconds": 5}]}},
     "databases": {"shop": {"extensions": ["pg_trgm"]}},
-    "roles": {"report": {"in": ["pg_read_all_data"]}},
+    "roles": {"report": {"in": ["pg_read_all_data"], "createdb": True}},
     "patches": {"*": {"metadata": {"labels": {"team": "shop"}}}},
 }
 INVALID = [

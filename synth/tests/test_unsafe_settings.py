@@ -46,7 +46,7 @@ def affinity(operator):
         (LIMITED | {"pgpool.service_annotations": INTERNAL}, "service.k8s.aws/nlb"),
         (LIMITED | annotated("*", INTERNAL | {f"{AWS}type": "nlb"}), "service.k8s.aws/nlb"),
         ({"patches": {"Service/pgpool-rw": {"spec": {"externalIPs": ["192.0.2.1"]}}}}, "externalIPs admits"),
-        ({"preset": "autopilot", "roles": {"report": {}}}, "set todo.enabled to false"),
+        ({"preset": "autopilot", "roles": {"report": {"createdb": True}}}, "set todo.enabled to false"),
         ({"todo.service_type": "NodePort", "databases": {"shop": {}}}, "has no login"),
         (SHARED | {"restore.lineage": "current"}, "disposable copy"),
         (annotated("*", {"argocd.argoproj.io/sync-options": "Prune=true"}), "keeps its protection"),
