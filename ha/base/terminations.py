@@ -29,6 +29,7 @@ class Reason(StrEnum):
     SILENT_STANDBY = auto()
     FORMER_PRIMARY = auto()
     LOST_INSTANCE = auto()
+    LOCKED_OUT = auto()
 
 
 _lock = threading.Lock()

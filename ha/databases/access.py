@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterator
-from dataclasses import replace
 
 from ha.databases.declared import Declared
 from ha.databases.pending_statements import Catalog, Change, Item, Statement
@@ -17,7 +16,6 @@ __all__ = [
     "GRANTS",
     "LEVELS",
     "access_changes",
-    "confined",
     "group_name",
     "ledger_name",
     "unrecorded",
@@ -25,10 +23,8 @@ __all__ = [
 ]
 
 LEVELS = ("read", "write")
-ACCESS, GRANTS, CONFINED = "access", "grants", "confined"
-"""The kinds of item: the role `part` is a member of a database's group; the groups have their privileges; the settings
-name or have named a role's databases in some way, so that it never gets all of them by default.
-"""
+ACCESS, GRANTS = "access", "grants"
+"""The kinds of item: the role `part` is a member of a database's group; the groups have their privileges."""
 MAX_NAME = 63
 
 
@@ -69,28 +65,6 @@ def _is_dropped(database: str, level: str, seen: Catalog) -> bool:
     return bool((seen.before(Item(GRANTS, database)) or {})["groups"].get(level, oid) != oid)
 
 
-def confined(declared: Declared, seen: Catalog) -> tuple[Declared, dict[str, str]]:
-    """Return the settings without the databases that a role would gain by no longer naming any, and messages."""
-    roles, messages = dict(declared.roles), {}
-    for name, role in declared.roles.items():
-        if role.names_no_database and _is_confined(role.twin_of or name, seen):
-            kept = tuple(one for one in role.databases if Item("user", one, name) in seen.applied)
-            roles[name] = replace(role, databases=kept)
-            if others := [one for one in role.databases if one not in kept]:
-                messages[f"databases of {name}"] = (
-                    f"role {name}: it no longer names a database or a group, which does not open {others[0]} to it; "
-                    "list its databases in "
-                    f"roles.{role.twin_of or name}.databases, or write `none` as its access"
-                )
-    return replace(declared, roles=roles), messages
-
-
-def _is_confined(role: str, seen: Catalog) -> bool:
-    # Release 0.14.0 recorded only the memberships.
-    is_member = any((item.kind, item.part) == (ACCESS, role) for item in seen.applied)
-    return is_member or Item(CONFINED, role) in seen.applied
-
-
 def access_changes(
     declared: Declared, seen: Catalog, moving: Collection[str] = (), stale: Collection[str] = ()
 ) -> list[Change]:
@@ -104,8 +78,7 @@ def access_changes(
         for database, level in role.access.items()
     }
     recorded = [item for item in seen.applied if item.kind in (ACCESS, GRANTS)]
-    steps = list(_confinements(declared, seen))
-    steps += [
+    steps = [
         _creation(database, group)
         for database, level in dict.fromkeys((item.name, level) for item, level in wanted.items())
         if (group := group_name(database, level)) not in seen.roles
@@ -121,15 +94,6 @@ def access_changes(
 
 def _creation(database: str, role: str) -> Change:
     return Change(Item("group", database, role), None, (Statement("CREATE ROLE {}", (role,)),))
-
-
-def _confinements(declared: Declared, seen: Catalog) -> Iterator[Change]:
-    """Yield the records of the roles that do not get all databases. A record is never deleted."""
-    for name, role in declared.roles.items():
-        item = Item(CONFINED, name)
-        is_confined = not role.names_no_database or _is_confined(name, seen)
-        if name in seen.roles and is_confined and seen.before(item) is None:
-            yield Change(item, {})
 
 
 def _membership(item: Item, level: str, seen: Catalog) -> Iterator[Change]:

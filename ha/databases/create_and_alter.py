@@ -16,7 +16,7 @@ import psycopg2.extensions
 from psycopg2 import sql
 
 from ha.base.process import back_off_s
-from ha.databases.access import GRANTS, access_changes, confined, unrecorded, without_ledger
+from ha.databases.access import GRANTS, access_changes, unrecorded, without_ledger
 from ha.databases.access_rules import Private
 from ha.databases.access_watch import AccessWatch
 from ha.databases.declared import Declared, DeclaredSource
@@ -40,7 +40,7 @@ from ha.databases.platform_tables import APPLIED
 from ha.databases.reserved_names import BY_CREATOR
 from ha.databases.role_attributes import ADOPT, adoptable, attribute_changes, leftovers
 from ha.databases.role_secrets import Problems, RoleSecrets
-from ha.databases.secret_copies import SecretCopies
+from ha.databases.secret_copies import SecretCopies, copy_records, former_copies
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
 
@@ -190,7 +190,7 @@ class Databases:
             self._refreshed_in = leads
         if leads is not None:
             self._secrets.refresh(declared.roles, update_keys=True)
-            self.copies.refresh(declared.roles, self._secrets.values)
+            self.copies.refresh(declared.roles, self._secrets.values, former_copies(declared, self._seen))
         return (declared, self._secrets.passwords(declared.roles)) != before
 
     def follow(self, me: NodeStatus) -> None:
@@ -247,9 +247,8 @@ class Databases:
                 return
             restoring = self._restoring(lost(seen))
             ours, our_passwords, foreign = adoptable(declared, passwords, seen)
-            allowed, not_opened = confined(ours, seen)
-            steps = [*due(allowed, our_passwords, seen, restoring), *attribute_changes(ours, seen)]
-            steps += deletions(declared, ours.databases, seen)
+            steps = [*due(ours, our_passwords, seen, restoring), *attribute_changes(ours, seen)]
+            steps += [*deletions(declared, ours.databases, seen), *copy_records(declared, seen)]
             access = access_changes(ours, seen, moving, self._watch.stale)
             steps += [step for step in access if _may_run(step, restoring)]
             steps = renames(seen) or steps
@@ -266,7 +265,7 @@ class Databases:
             if Item(GRANTS, name) in seen.applied
         }
         kept = leftovers(ours, seen) | left_behind(declared, ours.databases, seen)
-        self._problems.now(refused(ours, seen) | foreign | kept | not_opened | left_out | failures)
+        self._problems.now(refused(ours, seen) | foreign | kept | left_out | failures)
 
     def _restoring(self, missing: Collection[Item]) -> set[Item]:
         now = time.monotonic()

@@ -51,7 +51,6 @@ class Role:
     - twin_of: the role that its sessions switch to with SET ROLE.
     - namespaces: the other namespaces that get a copy of its Secret.
     - access: `read` or `write`, by database.
-    - names_no_database: `databases` has all declared databases only because the settings name none for it.
     - password_from: the Secret and key from which the primary's agent copies the password into `secret`.
     - secret_name: the name of another copy of its Secret, in this namespace and in `namespaces`.
     - login: false for a group role, which has no password.
@@ -68,7 +67,6 @@ class Role:
     hosts: Hosts = Hosts()
     namespaces: tuple[str, ...] = ()
     access: Mapping[str, str] = field(default_factory=dict)
-    names_no_database: bool = False
     password_from: tuple[str, str] | None = None
     secret_name: str = ""
     login: bool = True
@@ -170,7 +168,6 @@ def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role
             hosts=hosts if one.get("keys") else Hosts(),
             namespaces=tuple(one.get("namespaces", ())),
             access=_texts(one.get("access", {})),
-            names_no_database=one.get("names_no_database", False),
             password_from=(source["secret"], source["key"]) if (source := one.get("password_from")) else None,
             secret_name=one.get("secret_name", ""),
             login=one.get("login", True),

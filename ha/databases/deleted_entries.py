@@ -1,7 +1,7 @@
 """Take back what the settings gave with a role or database whose entry was deleted. Neither is ever dropped.
 
-Releases up to 0.15 took nothing back, and an application may have come to depend on that. So the agent acts only on an
-entry that it has itself seen in the settings, and reports the others with the statements that it would run.
+Earlier releases took back less, and an application may have come to depend on that. So the agent acts only on an
+entry whose deletion it handles itself, and reports the others with the statements that it would run.
 """
 
 from __future__ import annotations
@@ -16,14 +16,19 @@ from ha.databases.pending_statements import (
     Item,
     Statement,
     memberships,
+    no_login,
     twin,
 )
 from ha.databases.role_attributes import withdrawals
 
-__all__ = ["deleted_roles", "deletions", "left_behind"]
+__all__ = ["DECLARED", "DELETED", "deleted_roles", "deletions", "left_behind"]
 
 DECLARED, LISTED = "declared", "listed"
 """The kinds of item: a role was in the settings, until everything was taken back; a database was in the settings."""
+DELETED = "deleted"
+"""The key in the record of a role whose login ends because its entry was deleted."""
+OWNS_NOTHING = {"owner": False}
+"""The record of a declared role that owns no declared database."""
 
 
 def deletions(declared: Declared, adopted: Collection[str], seen: Catalog) -> Iterator[Change]:
@@ -31,21 +36,24 @@ def deletions(declared: Declared, adopted: Collection[str], seen: Catalog) -> It
 
     `adopted` has the databases whose settings are applied. In the others, CONNECT is only revoked.
     """
-    for kind, mark, names in (("role", DECLARED, declared.roles), ("database", LISTED, declared.databases)):
-        for name in names:
-            if seen.before(Item(kind, name)) is not None and seen.before(Item(mark, name)) is None:
-                yield Change(Item(mark, name), {})
+    owners = {one.owner for one in declared.databases.values()}
+    marks = {Item(DECLARED, name): {} if name in owners else OWNS_NOTHING for name in declared.roles}
+    for item, spec in (marks | {Item(LISTED, name): {} for name in declared.databases}).items():
+        is_applied = seen.before(Item("role" if item.is_of_role else "database", item.name)) is not None
+        if is_applied and seen.before(item) != spec:
+            yield Change(item, spec)
     for name in deleted_roles(declared, seen):
         item, steps = Item(DECLARED, name), list(_rights(name, declared, seen))
         if seen.before(item) is not None:
-            yield from steps or [Change(item, None)]
+            yield from [*_lockout(name, declared, seen), *steps] or [Change(item, None)]
         elif item in seen.applied:
             yield Change(item, None)
         else:
             # Forget what an administrator has revoked, so that declaring the role again grants it.
             yield from (step for step in steps if not step.statements)
+            yield from _manual_lockout(name, seen)
     for step in _connects(declared, adopted, seen):
-        if not step.statements or _may_revoke(step.item, declared, seen):
+        if not step.statements or _may_revoke(step.item, seen):
             yield step
 
 
@@ -53,14 +61,15 @@ def left_behind(declared: Declared, adopted: Collection[str], seen: Catalog) -> 
     """Return a message for each deleted entry that has left rights which the agent does not take back."""
     messages = {}
     for name in deleted_roles(declared, seen):
-        if Item(DECLARED, name) not in seen.applied and (script := _script(_rights(name, declared, seen))):
+        steps = [*_rights(name, declared, seen), *_kept_login(name, declared, seen)]
+        if Item(DECLARED, name) not in seen.applied and (script := _script(steps)):
             messages[f"deleted role {name}"] = (
                 f"role {name}: it is no longer in the settings, but has kept rights that they gave it; declare it "
                 f"again, or run as postgres: {script}"
             )
     kept: dict[str, list[Change]] = {}
     for step in _connects(declared, adopted, seen):
-        if step.statements and not _may_revoke(step.item, declared, seen):
+        if step.statements and not _may_revoke(step.item, seen):
             kept.setdefault(step.item.name, []).append(step)
     return messages | {
         f"deleted database {name}": f"database {name}: it is no longer in the settings, but roles have kept the right "
@@ -88,6 +97,52 @@ def _rights(name: str, declared: Declared, seen: Catalog) -> Iterator[Change]:
         yield Change(item, {**before, "replication": False}, statements)
 
 
+def _lockout(name: str, declared: Declared, seen: Catalog) -> Iterator[Change]:
+    """Yield the changes that end the login of a role whose entry has just been deleted."""
+    if seen.before(Item(DECLARED, name)) != OWNS_NOTHING and _owns_deleted_database(name, declared, seen):
+        return
+    if DELETED not in (seen.before(Item("role", name)) or {}):
+        # The record comes first and alone. It makes the instances terminate the role's sessions, which could block
+        # ALTER ROLE. A role that a move or an administrator has closed must stay closed if its entry returns.
+        yield _deletion_record(name, seen, restores_login=seen.roles[name].can_login)
+    else:
+        yield from no_login(name, seen)
+
+
+def _kept_login(name: str, declared: Declared, seen: Catalog) -> Iterator[Change]:
+    """Yield the change that would end a login which an earlier release has left."""
+    before = seen.before(Item("role", name))
+    is_open = before is not None and not {DELETED, "login"} & before.keys() and seen.roles[name].can_login
+    if is_open and not _owns_deleted_database(name, declared, seen):
+        yield from no_login(name, seen)
+
+
+def _manual_lockout(name: str, seen: Catalog) -> Iterator[Change]:
+    """Yield the records for a role whose login an administrator has ended with the reported statement."""
+    before, password = seen.before(Item("role", name)), Item("password", name)
+    if before is not None and password in seen.applied and not any(no_login(name, seen)):
+        yield (
+            Change(password, None) if DELETED in before else _deletion_record(name, seen, restores_login=True)
+        )
+
+
+def _deletion_record(name: str, seen: Catalog, *, restores_login: bool) -> Change:
+    """With a group role's `login`, a returning entry gives LOGIN back, also under the previous release."""
+    item = Item("role", name)
+    before = seen.before(item) or {"connections": 0, "replication": False}
+    return Change(item, {**before, DELETED: True, **({"login": False} if restores_login else {})})
+
+
+def _owns_deleted_database(name: str, declared: Declared, seen: Catalog) -> bool:
+    """Return whether a deleted entry of a database named this owner, whose application may still use it."""
+    return any(
+        item.kind == "database"
+        and item.name not in declared.databases
+        and seen.before(item) == {"owner": name}
+        for item in seen.applied
+    )
+
+
 def _connects(declared: Declared, adopted: Collection[str], seen: Catalog) -> Iterator[Change]:
     """Yield the changes that revoke a recorded CONNECT which the settings no longer give."""
     for item in seen.applied:
@@ -98,10 +153,8 @@ def _connects(declared: Declared, adopted: Collection[str], seen: Catalog) -> It
             yield Change(item, None, (Statement(REVOKE_CONNECT, (item.name, item.part)),) if has else ())
 
 
-def _may_revoke(item: Item, declared: Declared, seen: Catalog) -> bool:
-    """A role that names no database keeps a deleted one, because nothing in its own entry takes that away."""
-    is_default = declared.roles.get(item.part, Role()).names_no_database
-    return seen.before(Item(LISTED, item.name)) is not None and not is_default
+def _may_revoke(item: Item, seen: Catalog) -> bool:
+    return seen.before(Item(LISTED, item.name)) is not None
 
 
 def _script(steps: Iterable[Change]) -> str:

@@ -11,6 +11,7 @@ import psycopg2.extensions
 from ha.base import twin_logins
 from ha.base.settings import Settings
 from ha.databases.create_and_alter import Databases
+from ha.databases.locked_out_sessions import LockedOutSessions
 from ha.databases.platform_passwords import Passwords
 from ha.databases.platform_roles import PlatformRoles
 from ha.postgres import repmgr
@@ -57,6 +58,7 @@ class Maintenance:
             lambda spare_clients: own.keep(spare_clients=spare_clients),
             lambda member: connect_to(settings, member).close(),
         )
+        self._locked_out = LockedOutSessions(server.poll)
         self._repmgrd = Repmgrd(settings)
         self._ending = threading.Event()
 
@@ -71,7 +73,10 @@ class Maintenance:
         self._repmgrd.stop()
 
     def keep_databases(self) -> None:
-        """Apply the passwords, then the declared databases and roles. Raises psycopg2.Error and OSError."""
+        """Apply the passwords and the declared databases and roles, and terminate the sessions that those lock out.
+
+        Raises psycopg2.Error and OSError.
+        """
         if self._ending.is_set():
             return
         try:
@@ -82,6 +87,8 @@ class Maintenance:
             raise
         self._databases.own_trouble = UNFINISHED if twin_logins.stage(self._settings.secrets) else ""
         self._databases.follow(self._status())
+        if self._status().role in ("primary", "standby"):
+            self._locked_out.terminate()
 
     def keep_repmgr(self) -> None:
         """Maintain repmgr's metadata, keep repmgrd running, and update the login that it uses.

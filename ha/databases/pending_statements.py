@@ -30,6 +30,7 @@ __all__ = [
     "due",
     "lost",
     "memberships",
+    "no_login",
     "refused",
     "renames",
     "twin",
@@ -48,7 +49,7 @@ REVOKE_CONNECT = "REVOKE CONNECT ON DATABASE {} FROM {}"
 TODO = "todo"
 RENAMED = {"role": "renamed role", "database": "renamed database"}
 """The kinds of item for an object that was applied under another name."""
-OF_ROLE = ("role", "password", "member", "twin", "confined", "attribute", "declared", RENAMED["role"])
+OF_ROLE = ("role", "password", "member", "twin", "attribute", "declared", RENAMED["role"])
 fits = lru_cache(maxsize=1024)(fits_verifier)
 """`fits_verifier` with a cache. The same passwords are checked every few seconds, and a check takes milliseconds."""
 
@@ -58,7 +59,7 @@ class Item(NamedTuple):
 
     The kinds for a role are `role`, `password`, `member` (of the group `part`) and `twin` (its sessions act as another
     role). The kinds for a database are `database`, `closed` (to PUBLIC), `user` (the role `part` may connect) and
-    `extension` (named `part`); access.py, role_attributes.py and deleted_entries.py have more.
+    `extension` (named `part`); access.py, role_attributes.py, deleted_entries.py and secret_copies.py have more.
     """
 
     kind: str
@@ -190,7 +191,7 @@ def due(
     for name, role in declared.roles.items():
         if Item("role", name) not in restoring:
             steps += _role(name, role, seen)
-            steps += _password(name, passwords.get(name, ""), seen) if role.login else _no_login(name, seen)
+            steps += _password(name, passwords.get(name, ""), seen) if role.login else no_login(name, seen)
             steps += memberships(name, role, declared, seen)
             steps += twin(name, role, seen)
     for name, database in declared.databases.items():
@@ -228,6 +229,10 @@ def _role(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
     spec |= {} if role.login else {"login": False}
     if spec == before:
         return
+    if before and "login" in spec.keys() - before.keys():
+        # This record makes the instances terminate the role's sessions, which could block ALTER ROLE.
+        yield Change(item, {**before, "login": False})
+        return
     lacks_login = there is None or ((before is None or "login" in before) and not there.can_login)
     options = ["LOGIN" if role.login else "NOLOGIN"] if lacks_login else []
     if role.connections != was["connections"]:
@@ -238,8 +243,8 @@ def _role(name: str, role: Role, seen: Catalog) -> Iterator[Change]:
     yield Change(item, spec, (statement,) if options else ())
 
 
-def _no_login(name: str, seen: Catalog) -> Iterator[Change]:
-    """Yield the change that takes the login from a group role, also one that a dump or a move has given it."""
+def no_login(name: str, seen: Catalog) -> Iterator[Change]:
+    """Yield the change that takes a role's login and password, also those that a dump or a move has given it."""
     if (there := seen.roles.get(name)) and (there.can_login or there.verifier):
         statement = Statement("ALTER ROLE {} NOLOGIN PASSWORD NULL", (name,))
         yield Change(Item("password", name), None, (statement,))

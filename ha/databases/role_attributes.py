@@ -13,7 +13,7 @@ from ha.databases.access import group_name
 from ha.databases.declared import Declared
 from ha.databases.pending_statements import CLOSE, Catalog, Change, Item, Statement
 
-__all__ = ["ADOPT", "adoptable", "attribute_changes", "leftovers", "withdrawals"]
+__all__ = ["ADOPT", "CREATED", "adoptable", "attribute_changes", "leftovers", "withdrawals"]
 
 ATTRIBUTE, CREATED = "attribute", "created"
 """The kinds of item: a role has or had the attribute `part`; a database that it created is closed to PUBLIC."""

@@ -117,6 +117,9 @@ def _addition(step: Step, chance: random.Random) -> Step | None:
         entry = file[section].setdefault(value_of(name, chance), {})
         is_new = value not in (entry.get(setting), getattr(kind, setting, None), {})
         entry[setting] = value
+        if is_new and section == "roles" and not _loaded(file):
+            # A login role must name a database.
+            entry.setdefault("databases", [chance.choice(DATABASES)])
         if is_new and (settings := _loaded(file)):
             return Step(file, settings)
     return None

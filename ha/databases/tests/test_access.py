@@ -263,12 +263,6 @@ def test_locks_that_use_up_a_run_are_reported(shop: World, monkeypatch: pytest.M
         assert "waits for a transaction that is changing public" in shop.databases.problems[0]
 
 
-def test_removing_the_access_none_opens_no_database(shop: World) -> None:
-    for role in (Role(), Role(databases=("shop",), names_no_database=True)):
-        shop.follow(replace(declared(), roles={**declared().roles, "other": role}))
-    assert shop.query("SELECT has_database_privilege('other', 'shop', 'CONNECT')") == [(False,)]
-
-
 def test_a_dropped_group_gets_its_privileges_again(shop: World) -> None:
     shop.follow(declared("write"))
     shop.query(f"DROP OWNED BY {WRITERS}; DROP ROLE {WRITERS}", "shop")
@@ -379,25 +373,6 @@ def test_a_detached_partition_does_not_bypass_row_level_security(shop: World) ->
     run(shop, "shop", "ALTER TABLE old.p1 ENABLE ROW LEVEL SECURITY")
     shop.follow()
     assert (may(shop, "SELECT", "old.p1"), shop.databases.problems) == (True, ())
-
-
-def test_removing_the_last_access_opens_no_database(shop: World) -> None:
-    def connects(**roles: Role) -> list[object]:
-        databases = {"shop": Database("shop"), "copy": Database("shop")}
-        shop.follow(Declared(databases, {**declared("read").roles, **roles}, {}))
-        query = "SELECT rolname FROM pg_roles WHERE rolname IN ('report', 'other') AND "
-        return [
-            name
-            for (name,) in shop.query(query + "has_database_privilege(oid, 'copy', 'CONNECT') ORDER BY 1")
-        ]
-
-    everywhere = Role(databases=("copy", "shop"), names_no_database=True)
-    assert connects() == []
-    for _ in range(2):
-        assert connects(report=everywhere, other=everywhere) == ["other"]
-        assert "role report: it no longer names a database or a group" in shop.databases.problems[0]
-    assert connects(report=Role(databases=("copy",))) == ["report"]
-    assert shop.databases.problems == ()
 
 
 def test_only_a_changed_catalog_is_read_again(shop: World, monkeypatch: pytest.MonkeyPatch) -> None:

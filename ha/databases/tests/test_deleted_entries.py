@@ -27,6 +27,7 @@ SELECT rolcreatedb, rolcreaterole, rolreplication, rolconnlimit,
     ARRAY(SELECT roleid::regrole::text FROM pg_auth_members WHERE member = r.oid ORDER BY 1)
 FROM pg_roles r WHERE rolname = 'report'
 """
+CONNECTS = "SELECT has_database_privilege('report', 'team', 'CONNECT')"
 
 
 @pytest.fixture
@@ -38,33 +39,11 @@ def with_report(world):
     return world
 
 
-@pytest.mark.parametrize(
-    "before",
-    [
-        pytest.param(Role("db-report", databases=("team",), member_of=("readers",)), id="its last group"),
-        pytest.param(Role("db-report", databases=("team",)), id="its last database"),
-    ],
-)
-def test_a_role_gains_no_database_by_losing(world, before):
-    world.follow(declared(["hr"], hr=HR, readers=READERS, report=before))
-    everywhere = Role("db-report", databases=("team", "hr"), names_no_database=True)
-    world.follow(declared(["hr"], hr=HR, readers=READERS, report=everywhere))
-    assert DENIED in world.lets_in("report", "report", "hr")
-    assert "does not open hr to it" in world.warnings
-
-
-def test_a_role_that_never_named_a_database_gets_each_new_one(world):
-    everywhere = Role("db-report", databases=("team",), names_no_database=True)
-    world.follow(declared(report=everywhere))
-    world.follow(declared(["hr"], hr=HR, report=replace(everywhere, databases=("team", "hr"))))
-    assert (world.lets_in("report", "report", "hr"), world.warnings) == ("yes", "")
-
-
 def test_a_deleted_role_keeps_only_what_an_administrator_granted(with_report):
     world = with_report
     world.follow(declared(readers=READERS))
     assert world.query(RIGHTS) == [(False, False, False, 7, ["pg_checkpoint"])]
-    assert (DENIED in world.lets_in("report", "report", "team"), world.warnings) == (True, "")
+    assert (world.query(CONNECTS), world.warnings) == ([(False,)], "")
     world.query("GRANT readers TO report; ALTER ROLE report REPLICATION")
     world.follow()
     assert world.query(RIGHTS) == [(False, False, True, 7, ["pg_checkpoint", "readers"])]
@@ -75,7 +54,7 @@ def test_a_role_that_is_declared_again_gets_everything_back(with_report):
     world, before = with_report, with_report.query(RIGHTS)
     world.follow(declared(readers=READERS))
     world.follow(declared(readers=READERS, report=REPORT))
-    assert world.query(RIGHTS) == before
+    assert (world.query(RIGHTS), world.lets_in("report", "report", "team")) == (before, "yes")
 
 
 def test_a_deleted_role_that_was_dropped_is_not_created_again(with_report):
@@ -89,12 +68,13 @@ def test_what_an_earlier_release_left_behind_is_reported_with_a_command_that_wor
     world, before = with_report, with_report.query(RIGHTS)
     world.query("DELETE FROM kube_flask.applied WHERE kind = 'declared'", "repmgr")
     world.follow(declared(readers=READERS))
-    assert world.query(RIGHTS) == before
+    assert (world.query(RIGHTS), world.lets_in("report", "report", "team")) == (before, "yes")
     world.query(world.warnings.partition("run as postgres: ")[2])
     world.follow()
     assert (world.query(RIGHTS), world.warnings) == ([(False, False, False, 7, ["pg_checkpoint"])], "")
+    assert world.lets_in("report", "report", "postgres") != "yes"
     world.follow(declared(readers=READERS, report=REPORT))
-    assert world.query(RIGHTS) == before
+    assert (world.query(RIGHTS), world.lets_in("report", "report", "team")) == (before, "yes")
 
 
 @pytest.mark.parametrize("is_earlier_release", [False, True])
@@ -121,7 +101,7 @@ def test_the_rights_that_a_role_had_before_its_entry_stay(world):
     world.follow(declared(readers=READERS, report=replace(REPORT, access={"team": "read"})))
     assert world.query(RIGHTS) != before
     world.follow(declared(readers=READERS))
-    assert (world.query(RIGHTS), world.lets_in("report", "report", "team")) == (before, "yes")
+    assert (world.query(RIGHTS), world.query(CONNECTS)) == (before, [(True,)])
 
 
 def test_a_right_is_not_granted_without_its_record(world):

@@ -10,9 +10,18 @@ from typing import Any
 import pytest
 
 from ha.base.settings import Secrets
-from ha.databases.declared import Role
+from ha.databases.declared import TODO, Declared, Role
+from ha.databases.pending_statements import Catalog
 from ha.databases.role_secrets import RoleSecrets
-from ha.databases.secret_copies import AGAIN_S, CHECK_S, OtherNamespaces, SecretCopies, may_write
+from ha.databases.secret_copies import (
+    AGAIN_S,
+    CHECK_S,
+    OtherNamespaces,
+    SecretCopies,
+    copy_records,
+    former_copies,
+    may_write,
+)
 from ha.databases.tests.test_role_secrets import KEYS, Server, stored
 from ha.net import tls
 from ha.net.kubernetes import PART_OF, ApiError
@@ -56,6 +65,7 @@ class World(Server):
         self.others, self.sources = Namespaces(), RoleSecrets(self, Secrets())
         self.copies = SecretCopies(self, self.others, lambda: self.now)
         self.copies.owner = lambda: "ours"
+        self.applied: dict[Any, Any] = {}
 
     def versioned_secret(self, name: str) -> tuple[dict[str, bytes], str]:
         assert name == "db-shop-current"
@@ -66,7 +76,9 @@ class World(Server):
         self.now += after_s
         self.others.requests.clear()
         self.sources.refresh(self.roles, update_keys=True)
-        self.copies.refresh(self.roles, self.sources.values)
+        declared, seen = Declared({}, self.roles, {}), Catalog({}, {}, self.applied)
+        self.applied |= {step.item: (None, step.said) for step in copy_records(declared, seen)}
+        self.copies.refresh(self.roles, self.sources.values, former_copies(declared, seen))
         return {key: base64.b64decode(text) for key, text in self.others.copy.get("data", {}).items()}
 
 
@@ -119,8 +131,42 @@ def test_another_secret_stays_and_is_reported_until_the_setting_is_removed(world
     [line] = world.copies.problems.lines
     assert line.startswith("role shop: cannot update its Secret in web: another Secret named db-shop")
     world.roles["shop"] = replace(SHOP, namespaces=())
+    assert (world.refresh(CHECK_S), world.copies.problems.lines) == ({"password": b"mine"}, ())
+
+
+@pytest.mark.parametrize("roles", [{}, {"shop": replace(SHOP, namespaces=())}])
+def test_a_new_primary_empties_a_copy_that_the_settings_no_longer_name(world: World, roles: Any) -> None:
+    world.secrets["db-shop"] = stored("an/other"), True
+    with_password = {key for key, value in world.refresh().items() if b"other" in value}
+    assert len(with_password) > 1
+    world.roles = roles
+    world.copies.forget()
+    assert world.refresh() == dict.fromkeys(with_password, b"")
     world.refresh(CHECK_S)
     assert (world.copies.problems.lines, world.others.requests) == ((), [])
+    world.roles = {"shop": SHOP}
+    assert world.refresh() == stored("an/other")
+    world.roles = roles
+    assert not any(world.refresh().values())
+
+
+def test_a_restored_copy_and_unreadable_settings_empty_nothing(world: World) -> None:
+    world.refresh()
+    assert former_copies(TODO, Catalog({}, {}, world.applied)) == set()
+    world.roles, world.copies.owner = {}, str
+    assert (world.refresh(), world.others.requests) == (stored("x"), [])
+
+
+@pytest.mark.parametrize(("status", "is_pruned"), [(403, True), (500, False)])
+def test_a_copy_that_cannot_be_emptied_is_reported_unless_its_role_is_gone(
+    world: World, status: int, is_pruned: bool
+) -> None:
+    world.refresh()
+    world.roles, world.others.error = {}, ApiError("refused", answered=True, status=status)
+    world.refresh()
+    assert ["cannot be emptied" in line for line in world.copies.problems.lines] == [True] * (not is_pruned)
+    world.others.error = None
+    assert (any(world.refresh(AGAIN_S).values()), world.copies.problems.lines) == (is_pruned, ())
 
 
 def test_a_missing_namespace_is_reported_and_an_api_server_that_is_down_is_not(world: World) -> None:

@@ -10,12 +10,11 @@ from __future__ import annotations
 import json
 import random
 from contextlib import closing
-from dataclasses import replace
 from itertools import pairwise
 
 import pytest
 
-from ha.databases import access, deleted_entries, pending_statements, role_attributes
+from ha.databases import deleted_entries, pending_statements, role_attributes
 from ha.databases.declared import Declared
 from ha.databases.tests.settings_sequences import (
     GROUPS,
@@ -33,7 +32,7 @@ from synth.constructs.role_secrets import databases_json
 
 pytestmark = pytest.mark.full
 
-QUICK, STEPS = (11, 12, 23), 12
+QUICK, STEPS = (31, 29, 36), 12
 RESTRICTIONS = {"private_schemas", "private_tables", "owner"}
 """Removing one of these settings is meant to give a right. So is removing `login` or `connections`."""
 OF_LOGIN = {"LOGIN", "SESSIONS"}
@@ -122,9 +121,10 @@ class Installation(World):
     def add_deleted(self, other):
         """Create the roles and databases that only the other installation has."""
         query = f"SELECT name FROM {NAMES}"
+        deleted = other.owners.keys() - self.owners.keys()
         for (role,) in set(other.query(query)) - set(self.query(query)):
-            self.query(f"CREATE ROLE {role} LOGIN")
-        for database in other.owners.keys() - self.owners.keys():
+            self.query(f"CREATE ROLE {role} {'LOGIN' * (role in map(other.owners.get, deleted))}")
+        for database in deleted:
             self.query(f"CREATE DATABASE {database} OWNER {other.owners[database]}")
             self.query(f"REVOKE CONNECT ON DATABASE {database} FROM PUBLIC")
         self.migrate()
@@ -143,23 +143,11 @@ def with_groups(role, rights):
     return {role} | {group for one, what, group in rights if (one, what) == (role, "MEMBER")}
 
 
-def by_default(right, rights, declared):
-    """Return the roles without a database of their own from which a right to connect may come."""
-    role, what, _ = right
-    defaults = {name for name, one in declared.roles.items() if one.names_no_database}
-    return with_groups(role, rights) & defaults if what == "CONNECT" else set()
-
-
-def compare(rights, of_new, declared, warnings):
-    """The rights are those of a new installation. The status names each difference that is allowed."""
-    for right in rights - of_new:
-        commands = (f'DATABASE "{right[2]}" FROM "{one}"' for one in by_default(right, rights, declared))
-        assert any(one in warnings for one in commands), f"more than in a new installation: {right}"
-    for right in of_new - rights:
-        messages = (f"role {one}: it no longer names" for one in by_default(right, rights, declared))
-        is_named = any(one in warnings for one in messages)
-        is_deleted = right[0] not in declared.roles and right[1] in OF_LOGIN
-        assert is_named or is_deleted, f"less than in a new installation: {right}"
+def compare(rights, of_new, declared):
+    """The rights are those of a new installation. A deleted role keeps its connection limit, and may lack its login."""
+    assert rights - of_new == set(), "more than in a new installation"
+    less = {one for one in of_new - rights if one[0] in declared.roles or one[1] not in OF_LOGIN}
+    assert less == set(), "less than in a new installation"
 
 
 def check_removal(step, previous, before, after, declared):
@@ -210,7 +198,7 @@ def check_sequence(servers, seed):
                 new.apply(declared)
                 new.add_deleted(old)
                 new.grant(manual)
-                compare(rights, new.rights(), declared, " ".join(old.databases.problems))
+                compare(rights, new.rights(), declared)
             if chance.random() < 0.5:
                 manual.add(manual_grant(chance, old, rights))
                 old.grant(manual)
@@ -239,18 +227,13 @@ def test_more_sequences(servers, seed):
     check_sequence(servers, seed)
 
 
-def without_members(declared, seen, record=access._confinements):
-    roles = {name: one for name, one in declared.roles.items() if one.access or not one.member_of}
-    return record(replace(declared, roles=roles), seen)
-
-
 FAULTS = {
-    "a role that leaves its last group gets every database": (access, "_confinements", without_members),
+    "a deleted role keeps its login": (deleted_entries, "no_login", lambda *_: ()),
     "a deleted role keeps its groups": (deleted_entries, "memberships", lambda *_: ()),
     "a deleted role keeps its attributes": (deleted_entries, "withdrawals", lambda *_: ()),
     "another owner ends the access": (role_attributes, "_has_access", lambda *_: False),
 }
-"""The faults of release 0.15."""
+"""The faults of earlier releases."""
 
 
 @pytest.mark.parametrize("fault", FAULTS)
