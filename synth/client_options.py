@@ -1,4 +1,4 @@
-"""The connection options with which a client notices a dead peer. The roles' Secrets carry them.
+"""The connection options in the roles' Secrets: for TLS, and those with which a client notices a dead peer.
 
 None of them limits how long a statement may run: the kernel of a live pooler pod answers keepalive probes, however slow
 PostgreSQL is.
@@ -9,8 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from types import MappingProxyType
 
-__all__ = ["CONNECT_TIMEOUT_S", "JDBC_OPTIONS", "KEEPALIVE_SYSCTLS", "LIBPQ_OPTIONS"]
+__all__ = ["CONNECT_TIMEOUT_S", "JDBC_OPTIONS", "KEEPALIVE_SYSCTLS", "LIBPQ_OPTIONS", "TLS_KEYS"]
 
+TLS_KEYS = ("ca.crt", "DATABASE_CA", "PGSSLMODE")
+"""The keys that the primary's agent adds to a role's Secret (ha/databases/tls_keys.py)."""
 CONNECT_TIMEOUT_S = 5
 IDLE_S, INTERVAL_S, PROBES = 4, 1, 5
 DEAD_AFTER_S = IDLE_S + INTERVAL_S * PROBES

@@ -25,6 +25,7 @@ from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
 from cluster.steps import Step, run_steps
 from kube_flask.typed import typed
+from synth.client_options import TLS_KEYS
 from synth.constructs.create_secret import filled, new_password
 
 __all__ = ["Login", "idle_login", "login_pair", "rotate", "run"]
@@ -202,7 +203,8 @@ def _plan_application(pods: Pods, both: tuple[Login, Login], finish: bool, targe
     if current is not None and PREVIOUS_ROLE in (current.metadata.get("annotations") or {}):
         return [], f"the last rotation is not finished, so nothing was changed; {then}"
     former = next(login.user for login in both if login != other)
-    values = filled(dict(other.keys), password)
+    idle = pods.writable_secret(other.secret).values
+    values = filled(dict(other.keys), password) | {key: idle[key] for key in TLS_KEYS if key in idle}
     tasks.append(("switch", f"update the Secret {name}", lambda pods: _switch(pods, name, values, former)))
     return tasks, f"both {former} and {other.user} can log in now; {then}"
 

@@ -10,11 +10,13 @@ import logging
 import math
 import urllib.parse
 from collections.abc import Iterable, Mapping
+from http import HTTPStatus
 
 from ha.base.credentials import decoded
 from ha.base.settings import Secrets, SettingsError
 from ha.databases.client_host import ClientHost, with_hostaddr
 from ha.databases.declared import Role
+from ha.databases.tls_keys import ca_keys, tls_changes
 from ha.net.kubernetes import ApiError, KubernetesApi
 
 __all__ = ["KEY", "Problems", "RoleSecrets", "filled", "outdated"]
@@ -87,8 +89,8 @@ class RoleSecrets:
     def refresh(self, roles: Mapping[str, Role], *, update_keys: bool = False) -> None:
         """Read the Secrets of new and changed roles and those that were invalid, and some of the others in turn.
 
-        With `update_keys`, also update the Secrets that the platform has created: the derived keys, and the password
-        of `password_from`.
+        With `update_keys`, also update the Secrets that the platform has created: the derived keys, the CA
+        certificate, and the password of `password_from`.
         """
         if update_keys:
             self.host.refresh()
@@ -100,6 +102,8 @@ class RoleSecrets:
                 continue
             try:
                 self._read_secret(name, role, update_keys=update_keys)
+                if update_keys and role.twin_of in roles:
+                    self._update_rotated(f"{roles[role.twin_of].secret}-current", role)
                 self._read[name] = role
             except (ApiError, SettingsError) as error:
                 known, silent = name in self._known, isinstance(error, ApiError) and not error.answered
@@ -131,11 +135,33 @@ class RoleSecrets:
                 self._unfollowed[name] = str(error)
         password = _password(role.secret, KEY, values)
         self._known = self._known | {name: password}
-        if update_keys and is_ours and (changes := outdated(self._keys(role, values), values, password)):
-            self.api.change_secret(role.secret, changes)
-            log.info("secret %s: updated outdated keys: %s", role.secret, ", ".join(sorted(changes)))
-            values = values | {key: text.encode() for key, text in changes.items()}
+        if update_keys and is_ours:
+            keys = self._keys(role, values)
+            changes = {**outdated(keys, values, password), **tls_changes(keys, values, ca_keys())}
+            values = self._change(role.secret, values, changes)
         self._values[name] = values
+
+    def _update_rotated(self, secret: str, twin: Role) -> None:
+        """Update the TLS keys in the Secret that `kube-flask rotate --role` writes. Raises ApiError."""
+        try:
+            values, is_ours = self.api.secret(secret)
+        except ApiError as error:
+            # It does not exist before the first rotation, and the right to read it can arrive after the settings.
+            if error.status in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
+                return
+            raise
+        if is_ours:
+            self._change(secret, values, tls_changes(twin.keys, values, ca_keys()))
+
+    def _change(
+        self, secret: str, values: dict[str, bytes], changes: Mapping[str, str | None]
+    ) -> dict[str, bytes]:
+        """Write the changes, if there are any, and return the Secret's new values. Raises ApiError."""
+        if changes:
+            self.api.change_secret(secret, changes)
+            log.info("secret %s: updated outdated keys: %s", secret, ", ".join(sorted(changes)))
+        kept = {key: value for key, value in values.items() if key not in changes}
+        return kept | {key: text.encode() for key, text in changes.items() if text is not None}
 
     def _follow(
         self, role: Role, source: tuple[str, str], values: dict[str, bytes], *, is_ours: bool

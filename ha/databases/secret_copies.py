@@ -20,7 +20,7 @@ from typing import Any
 
 from ha.databases.declared import Role
 from ha.databases.role_secrets import KEY, Problems
-from ha.net import tls
+from ha.databases.tls_keys import CA_KEYS, SSLMODE, ca_keys
 from ha.net.kubernetes import COPY_OF, PART_OF, ApiError, KubernetesApi
 
 __all__ = ["OtherNamespaces", "SecretCopies", "may_write"]
@@ -142,7 +142,7 @@ class SecretCopies:
             return
         if login not in secrets:
             return
-        values = {**_ca_certificate(), **secrets[login]}
+        values = {**ca_keys(), **secrets[login]}
         for place in self._places(role):
             last = self._attempts.get((name, place))
             if last and last.values == values and self._clock() < last.again_at:
@@ -181,9 +181,9 @@ class SecretCopies:
             return f"another Secret named {name} is there, with another password; delete it, or change secret_name"
         before = existing.get("data") or {}
         # A pod that has just started may not have the certificate yet, and clients must not lose it meanwhile.
-        data = {key: text for key, text in before.items() if key == tls.CA_FILE}
+        data = {key: text for key, text in before.items() if key in CA_KEYS}
         # The admission policy refuses any other key, which could be an environment variable that runs code.
-        allowed = {KEY, tls.CA_FILE, *role.keys, *before}
+        allowed = {KEY, SSLMODE, *CA_KEYS, *role.keys, *before}
         data |= {key: base64.b64encode(value).decode() for key, value in values.items() if key in allowed}
         why = ""
         if left_out := ", ".join(sorted(values.keys() - allowed)):
@@ -227,11 +227,3 @@ def _refusal(error: ApiError) -> str:
     if not error.answered:
         raise error
     return str(error)
-
-
-def _ca_certificate() -> dict[str, bytes]:
-    try:
-        certificate = (tls.MOUNTED / tls.CA_FILE).read_bytes()
-    except OSError:
-        return {}
-    return {tls.CA_FILE: certificate} if certificate else {}

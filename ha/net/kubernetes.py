@@ -137,9 +137,13 @@ class KubernetesApi:
         copy_of = (reply["metadata"].get("annotations") or {}).get(COPY_OF)
         return None if copy_of == f"{self._namespace()}/{name}" else _values(reply)
 
-    def change_secret(self, name: str, values: Mapping[str, str]) -> None:
-        """Set these keys of a Secret, and leave its other keys unchanged."""
-        self._call("PATCH", f"secrets/{name}", {"stringData": dict(values)})
+    def change_secret(self, name: str, values: Mapping[str, str | None]) -> None:
+        """Set these keys of a Secret, remove those whose value is None, and leave its other keys unchanged."""
+        removed = {key: None for key, text in values.items() if text is None}
+        written = {key: text for key, text in values.items() if text is not None}
+        self._call(
+            "PATCH", f"secrets/{name}", {"stringData": written} | ({"data": removed} if removed else {})
+        )
 
     def versioned_secret(self, name: str) -> tuple[dict[str, bytes], str]:
         """Return a Secret's values and resourceVersion. Both are empty if it does not exist."""

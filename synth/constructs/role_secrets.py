@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 from urllib.parse import urlencode
 
-from synth.client_options import CONNECT_TIMEOUT_S, JDBC_OPTIONS, LIBPQ_OPTIONS
+from synth.client_options import CONNECT_TIMEOUT_S, JDBC_OPTIONS, LIBPQ_OPTIONS, TLS_KEYS
 from synth.constructs.pooler_services import (
     HEADLESS_SERVICE,
     READ_ONLY_SERVICE,
@@ -81,7 +81,7 @@ def check_extra_keys(settings: Settings) -> None:
     for name, role in settings.roles.items():
         for key, repeated in role.secret_keys.items():
             setting = f"roles.{name}.secret_keys.{key}"
-            if key in (*generated, "ca.crt"):
+            if key in (*generated, *TLS_KEYS):
                 raise UsageError(f"{setting} is a key that kube-flask writes itself; remove it")
             if repeated not in generated:
                 raise UsageError(f"{setting} is {repeated}; write the key to repeat: {', '.join(generated)}")
@@ -160,28 +160,33 @@ def key_templates(settings: Settings, host: str, *, timeouts: bool = True) -> di
         "direct-": (list(settings.members), PORT),
     }
     keys = {"user": "{user}", "password": "{plain}", "dbname": "{dbname}"}
+    tls = {"sslmode": "require"} if settings.tls.mode == "require" else {}
     for prefix, (hosts, port) in endpoints.items():
         keys |= {f"{prefix}host": ",".join(hosts), f"{prefix}port": str(port)}
         address = ",".join(f"{one}:{port}" for one in hosts)
         suffix = f"_{prefix[:-1].upper()}" if prefix else ""
-        for key, url in _urls(address, finds_primary=prefix == "direct-", timeouts=timeouts).items():
+        for key, url in _urls(address, tls, finds_primary=prefix == "direct-", timeouts=timeouts).items():
             keys |= {prefix + key: url, VARIABLES[key] + suffix: url}
     keys |= {"PGHOST": host, "PGPORT": str(PORT), "PGUSER": "{user}", "PGPASSWORD": "{plain}"}
     keys |= {"PGDATABASE": "{dbname}"}
     return keys | ({"PGCONNECT_TIMEOUT": str(CONNECT_TIMEOUT_S)} if timeouts else {})
 
 
-def _urls(address: str, *, finds_primary: bool, timeouts: bool) -> dict[str, str]:
-    """Return an endpoint's URLs by key. `uri` has none of libpq's timeouts, because asyncpg and pgx reject them."""
+def _urls(address: str, tls: dict[str, str], *, finds_primary: bool, timeouts: bool) -> dict[str, str]:
+    """Return an endpoint's URLs by key.
+
+    `uri` has none of libpq's timeouts, because asyncpg and pgx reject them. It leaves `sslmode` to `PGSSLMODE`, because
+    Node's `pg` discards the application's `ssl` option, and with it the CA, if the URL has that parameter.
+    """
     libpq = {"target_session_attrs": "read-write"} if finds_primary else {}
     jdbc = ({"targetServerType": "primary"} if finds_primary else {}) | dict(JDBC_OPTIONS if timeouts else {})
-    jdbc |= {"user": "{user}", "password": "{password}"}
+    jdbc |= tls | {"user": "{user}", "password": "{password}"}
     uri = f"postgresql://{{user}}:{{password}}@{address}/{{dbname}}"
     urls = {
         "uri": f"{uri}?{urlencode(libpq)}" if libpq else uri,
         "jdbc-uri": f"jdbc:postgresql://{address}/{{dbname}}?{urlencode(jdbc, safe='{}')}",
     }
-    return urls | ({"libpq-uri": f"{uri}?{urlencode({**libpq, **LIBPQ_OPTIONS})}"} if timeouts else {})
+    return urls | ({"libpq-uri": f"{uri}?{urlencode({**libpq, **LIBPQ_OPTIONS, **tls})}"} if timeouts else {})
 
 
 def _keys_for_older_agents(settings: Settings, login: Login) -> dict[str, str]:

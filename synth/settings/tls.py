@@ -33,9 +33,9 @@ def _host_or_address(value: str) -> str:
 class Tls:
     """TLS between kube-flask's components, and for clients."""
 
-    mode: Literal["disable", "prefer", "require"] = "prefer"
-    """`prefer` encrypts traffic between components. `require` also verifies their certificates, and rejects clients
-    without TLS. Read docs/how-to/tls.md before you change it."""
+    mode: Literal["prefer", "require"] = "require"
+    """`require` rejects clients without TLS. `prefer` admits them, for applications that cannot use it.
+    Read docs/how-to/tls.md before you change it."""
     secret: Annotated[str, name("a Secret of type kubernetes.io/tls", optional=True)] = ""
     """Name of a Secret with your own certificate, or one from cert-manager.
     If empty, kube-flask issues and renews a certificate with its own CA.

@@ -13,7 +13,7 @@ from ha.databases.role_secrets import RoleSecrets, filled
 from ha.databases.tests.test_role_secrets import Server
 from ha.net import tls, x509
 from ha.tests.certificates import DAY, NOW, OURS, mount
-from synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS
+from synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS, TLS_KEYS
 from synth.constructs import agent_config, certificates
 from synth.constructs.role_secrets import databases_json, secrets
 from synth.settings.load import from_mapping
@@ -37,17 +37,21 @@ def test_a_new_secret_names_a_host_that_the_certificate_is_known_to_have(own, se
 
 
 @pytest.mark.parametrize("endpoint", ["", "pooled", "ro", "direct"])
-def test_only_the_urls_for_libpq_and_jdbc_have_timeouts(endpoint):
+def test_only_the_urls_for_libpq_and_jdbc_have_options(endpoint):
     keys = filled(secrets(from_mapping(SHOP))["db-shop"], "a/b&c")
     prefix, suffix = (f"{endpoint}-", f"_{endpoint.upper()}") if endpoint else ("", "")
     plain = parse_dsn(keys[f"DATABASE_URL{suffix}"])
     assert plain.keys() - {"target_session_attrs"} == {"user", "password", "host", "port", "dbname"}
     assert (plain["user"], plain["password"], plain["dbname"]) == ("shop", "a/b&c", "shop")
-    assert parse_dsn(keys[f"LIBPQ_URL{suffix}"]) == plain | dict(LIBPQ_OPTIONS)
+    assert parse_dsn(keys[f"LIBPQ_URL{suffix}"]) == plain | dict(LIBPQ_OPTIONS) | {"sslmode": "require"}
     assert keys[f"{prefix}libpq-uri"] == keys[f"LIBPQ_URL{suffix}"]
-    jdbc = "connectTimeout=5&tcpKeepAlive=true&user=shop&password=a%2Fb%26c"
+    jdbc = "connectTimeout=5&tcpKeepAlive=true&sslmode=require&user=shop&password=a%2Fb%26c"
     assert keys[f"JDBC_URL{suffix}"].endswith(jdbc)
     assert keys["PGCONNECT_TIMEOUT"] == "5"
+
+
+def test_with_prefer_no_key_demands_tls():
+    assert "sslmode" not in json.dumps(secrets(from_mapping(SHOP | {"tls": {"mode": "prefer"}}))).lower()
 
 
 def test_the_manual_lists_the_options():
@@ -86,4 +90,6 @@ def test_an_upgrade_adds_the_keys_at_once_and_the_host_when_all_pods_present_it(
     assert refresh() == old_host
     now += SETTLED_S
     assert refresh() == new_host
-    assert values == filled(secrets(settings)[secret], "x")
+    added = {"ca.crt": OURS.certificate_pem, "DATABASE_CA": OURS.certificate_pem, "PGSSLMODE": "require"}
+    assert values == filled(secrets(settings)[secret], "x") | added
+    assert added.keys() == set(TLS_KEYS), "the admission policy would refuse a copy with another key"

@@ -76,6 +76,8 @@ def test_a_closed_connection_is_replaced(api: Plain) -> None:
         "/api/v1/namespaces/ns/secrets/db-shop",
         '{"stringData": {"uri": "u"}}',
     )
+    api.change_secret("db-shop", {"PGSSLMODE": None})
+    assert Handler.seen[-1][2] == '{"stringData": {}, "data": {"PGSSLMODE": null}}'
 
 
 def test_a_refusal_is_distinguished_from_no_answer(api: Plain) -> None:

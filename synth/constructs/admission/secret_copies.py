@@ -5,7 +5,7 @@ such as NODE_OPTIONS would run code in its pods. The policy limits each write to
 
 - a mutable Secret of the type Opaque that is new, the instances' own copy, or a copy made by hand, with the
   installation's label and no owner;
-- the generated keys, `ca.crt`, and keys that the Secret already has;
+- the generated keys, and keys that the Secret already has;
 - three annotations and the Role as owner, without any change to labels or finalizers.
 """
 
@@ -16,6 +16,7 @@ import json
 from cdk8s import JsonPatch
 from constructs import Construct
 
+from synth.client_options import TLS_KEYS
 from synth.constructs.admission.policy import add_policy, rule
 from synth.constructs.api_objects import api_objects_below
 from synth.constructs.role_secrets import key_templates
@@ -71,7 +72,7 @@ def _variables(settings: Settings) -> dict[str, str]:
 def _demands(settings: Settings) -> dict[str, str]:
     """Return each condition of a write, by the words that complete the error message."""
     extra = {key for role in settings.roles.values() for key in role.secret_keys}
-    keys = json.dumps(sorted([*key_templates(settings, ""), *extra, "ca.crt"]))
+    keys = json.dumps(sorted([*key_templates(settings, ""), *extra, *TLS_KEYS]))
     is_role = (
         "o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' "
         f"&& o.name == '{settings.namespace}.' + object.metadata.name "

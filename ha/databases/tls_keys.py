@@ -1,0 +1,42 @@
+"""The keys of a role's Secret that no template can give: the CA certificate, and `PGSSLMODE`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from ha.net import tls
+
+__all__ = ["CA_KEYS", "SSLMODE", "ca_keys", "tls_changes"]
+
+CA_KEYS = tls.CA_FILE, "DATABASE_CA"
+"""The first is for a volume. The second is for `envFrom`, because a shell drops variables whose name has a dot."""
+SSLMODE, REQUIRE = "PGSSLMODE", "require"
+URL = "jdbc-uri"
+"""A key that every role's Secret has. It has `sslmode=require` exactly if clients must use TLS."""
+
+
+def ca_keys() -> dict[str, bytes]:
+    """Return the keys with this pod's CA certificates, or none if it has no such file yet."""
+    try:
+        certificates = (tls.MOUNTED / tls.CA_FILE).read_bytes()
+    except OSError:
+        return {}
+    return dict.fromkeys(CA_KEYS, certificates) if certificates else {}
+
+
+def tls_changes(
+    keys: Mapping[str, str], values: Mapping[str, bytes], ca: Mapping[str, bytes]
+) -> dict[str, str | None]:
+    """Return what to write to a Secret that has `values` and is to have the templates `keys`. None removes a key.
+
+    A user's own `PGSSLMODE`, such as `verify-full`, stays. Ours goes when TLS becomes optional, because Node's `pg`
+    verifies the certificate with any value that lets libpq prefer TLS.
+    """
+    changes: dict[str, str | None] = {
+        key: pem.decode(errors="replace") for key, pem in ca.items() if values.get(key) != pem
+    }
+    option = f"sslmode={REQUIRE}"
+    if option in keys.get(URL, ""):
+        return changes if SSLMODE in values else changes | {SSLMODE: REQUIRE}
+    is_ours = option.encode() in values.get(URL, b"") and values.get(SSLMODE) == REQUIRE.encode()
+    return changes | {SSLMODE: None} if is_ours else changes
