@@ -10,6 +10,7 @@ from cluster.importer.parameters import translate_configuration
 from cluster.importer.pods import translate_pods
 from cluster.importer.release import Release
 from cluster.importer.services import translate_services
+from cluster.importer.tls import translate_tls
 from cluster.importer.way import recommended
 from synth.settings.value_types import DNS_LABEL
 
@@ -35,5 +36,6 @@ def translate(release: Release, way: str = "") -> Draft:
     translate_configuration(draft)
     translate_services(draft)
     translate_migration(draft, databases, way or recommended(release)[0])
+    translate_tls(draft)
     fit(draft)
     return draft
