@@ -1,4 +1,4 @@
-"""Gitea, Synapse and Graphile Worker run unmodified, with a pooler on each node and no connection options.
+"""Gitea, Synapse and Graphile Worker run unmodified, with a pooler on each node and no options but those for TLS.
 
 The tests share one installation. The applications run on a node that no test kills, and write all the time.
 """
@@ -96,14 +96,17 @@ class Applications:
 
 def pod(application: str, image_name: str, node: str) -> dict[str, Any]:
     """Return an application's pod. It does not restart, so an application that exits fails the test."""
-    password = {"secretKeyRef": {"name": f"db-{application}", "key": "password"}}
+    from_secret = [
+        {"name": name, "valueFrom": {"secretKeyRef": {"name": f"db-{application}", "key": key}}}
+        for name, key in (("DB_PASSWORD", "password"), ("DATABASE_CA", "ca.crt"))
+    ]
     login = {"DB_HOST": "pgpool-rw", "DB_NAME": application, "DB_USER": application}
     variables = [{"name": name, "value": value} for name, value in login.items()]
     container = {
         "name": application,
         "image": image_name,
         "args": [application],
-        "env": [*variables, {"name": "DB_PASSWORD", "valueFrom": password}],
+        "env": [*variables, *from_secret],
         "resources": {"requests": {"cpu": "100m"}},
     }
     spec = {"nodeName": node, "restartPolicy": "Never", "containers": [container]}

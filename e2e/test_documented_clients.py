@@ -97,7 +97,10 @@ def test_psql_connects_with_only_the_secrets_url(
 
 @pytest.mark.parametrize("key", ["LIBPQ_URL", "LIBPQ_URL_POOLED", "LIBPQ_URL_RO"])
 def test_a_client_can_verify_the_secrets_host(databases: Declared, kubectl: Kubectl, key: str) -> None:
-    url = f"{databases.secret('shop')[key]}&sslmode=verify-full&sslrootcert={MOUNTED / CA_FILE}"
+    secret = databases.secret("shop")
+    assert secret["ca.crt"] == secret["DATABASE_CA"] == kubectl.secret("kube-flask-tls")["ca.crt"]
+    assert (secret["PGSSLMODE"], "&sslmode=require" in secret[key]) == ("require", True)
+    url = f"{secret[key]}&sslmode=verify-full&sslrootcert={MOUNTED / CA_FILE}"
     pod = databases.target.facts().members[0]
     output = kubectl("exec", pod, "--container=postgres", "--", "psql", url, "-qAtc", "SELECT current_user")
     assert output.split() == ["shop"]

@@ -30,7 +30,7 @@ def fill(target: KindTarget, instance: Endpoint, sessions: ExitStack) -> None:
 
     def open_all() -> None:
         while True:
-            sessions.enter_context(closing(log_in(target, instance, NAME, sslmode="disable")))
+            sessions.enter_context(closing(log_in(target, instance, NAME)))
 
     with pytest.raises(psycopg2.OperationalError, match=FULL):
         open_all()

@@ -4,7 +4,6 @@ A pooler is a pod that runs pgpool and PgBouncer.
 """
 
 import json
-import socket
 import struct
 import time
 from collections.abc import Iterator
@@ -19,6 +18,7 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import CONNECT_S, primary, wait_healthy
+from e2e.support.tls_proxy import tls_socket
 
 IDLE_S = 25
 """How long the clients stay idle. An agent that mistook a full pgpool for a hung one would restart it within 20 s."""
@@ -65,7 +65,7 @@ def refusal(endpoint: Endpoint) -> dict[str, str]:
     """Send a startup packet and return the fields of the ErrorResponse, keyed by their type letter."""
     startup = b"user\0todo\0database\0todo\0\0"
     with (
-        socket.create_connection((endpoint.host, endpoint.port), CONNECT_S) as client,
+        tls_socket(endpoint) as client,
         client.makefile("rb") as response,
     ):
         client.sendall(struct.pack("!ii", len(startup) + 8, 3 << 16) + startup)

@@ -1,17 +1,15 @@
 """An instance supports what Debian's stock PostgreSQL does: TLS, locales, text search, dumps and large queries."""
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from functools import partial
 
-import psycopg2
 import pytest
 
-from chaos.clients.postgres import parameters
 from chaos.deadlines import DEADLINES
 from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl, Refused
-from e2e.support.platform import CONNECT_S, primary, psql
+from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
 
 DATABASE = "e2e_plain"
@@ -48,19 +46,6 @@ def created(kubectl: Kubectl, instance: str, how: str = "") -> Iterator[None]:
         yield
     finally:
         psql(kubectl, instance, f"DROP DATABASE {DATABASE}")
-
-
-@pytest.mark.parametrize("application_name", ["todo-rw", "anything"])
-def test_a_client_can_connect_with_or_without_tls(target: KindTarget, application_name: str) -> None:
-    clients = target.access.clients
-    login = parameters([clients.of(primary(target).name)], clients.login(application_name))
-    for mode in ("require", "disable"):
-        with (
-            closing(psycopg2.connect(**{**login, "sslmode": mode}, connect_timeout=CONNECT_S)) as session,
-            session.cursor() as cursor,
-        ):
-            cursor.execute("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
-            assert cursor.fetchone() == (mode == "require",)
 
 
 @pytest.mark.parametrize(("how", "order"), LOCALES.items())

@@ -96,7 +96,7 @@ def refusal(route: Route, login: Login) -> str:
 def login_of(target: KindTarget, secret: str) -> Login:
     """Return the credentials in an application's Secret."""
     values = target.access.kube.secret(secret)
-    return Login(values["PGUSER"], values["PGPASSWORD"], values["PGDATABASE"], options={"sslmode": "disable"})
+    return Login(values["PGUSER"], values["PGPASSWORD"], values["PGDATABASE"], options={"sslmode": "require"})
 
 
 def all_routes(target: KindTarget) -> dict[str, Route]:
@@ -296,7 +296,7 @@ def assert_only_new_credentials_work(target: KindTarget, kubectl: Kubectl, forme
                 user,
                 one[f"{user}-password"],
                 "todo" if user == "todo" else "repmgr",
-                options={"sslmode": "disable"},
+                options={"sslmode": "require"},
             )
             for one in (former, present)
         )

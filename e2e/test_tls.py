@@ -1,10 +1,11 @@
-"""TLS between components: what is encrypted, what `require` rejects, and certificate renewal without client errors."""
+"""TLS: what is encrypted, which clients each `tls.mode` admits, and certificate renewal without client errors."""
 
 import base64
 import json
+import re
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import cycle
@@ -24,6 +25,7 @@ from cluster.kind.apply import APPLY
 from cluster.settings import Settings
 from e2e.clients.page import sections
 from e2e.conftest import ROOT, Measured, Recorded
+from e2e.support.command_line import kube_flask_deploy
 from e2e.support.http_writers import assert_all_served, with_http_writers
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary, psql, wait_healthy
@@ -31,6 +33,7 @@ from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers, write
 from ha.net import x509
+from ha.tests.local_postgres import rows
 
 pytestmark = pytest.mark.security
 
@@ -80,13 +83,10 @@ def apply(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Iterator[
             )
         wait_healthy(target)
 
-    # Let the suite's own clients use TLS when the platform requires it.
-    target.access.clients.sslmode = "prefer"
     try:
         yield applied
     finally:
         applied()
-        target.access.clients.sslmode = "disable"
         kubectl("delete", "--ignore-not-found", *left - jobs_of(manifests.folder(settings)))
 
 
@@ -150,20 +150,28 @@ def test_no_session_of_the_platform_is_in_clear_text(
         return []
 
     eventually(refusals, lambda output: not output, within=SECRET_MOUNTED_S)
-    for endpoint in (*pgpool_endpoints(target), *pgbouncer_endpoints(target).values()):
-        with (
-            closing(log_in(target, endpoint, "plain", sslmode="disable")) as session,
-            session.cursor() as cursor,
-        ):
-            cursor.execute("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
-            assert cursor.fetchall() == [(True,)], endpoint
     assert {"repmgr/walsender", "repmgr/client", "monitor/client"} <= sessions(target, kubectl, ENCRYPTED)
     assert sessions(target, kubectl, IN_CLEAR) == set()
 
 
+@pytest.mark.usefixtures("sql_role")
+def test_a_client_without_tls_is_refused_with_the_reason(target: KindTarget) -> None:
+    reasons = {
+        **dict.fromkeys(
+            pgpool_endpoints(target), "TLS is required: connect with sslmode=require, or set tls.mode"
+        ),
+        **dict.fromkeys(pgbouncer_endpoints(target).values(), "SSL required"),
+        target.access.clients.of(primary(target).name): "no encryption",
+    }
+    for endpoint, reason in reasons.items():
+        for login in ({}, SQL_ROLE):
+            with pytest.raises(psycopg2.OperationalError, match=reason):
+                log_in(target, endpoint, "plain", sslmode="disable", **login)
+
+
 @pytest.mark.full
 @pytest.mark.usefixtures("sql_role")
-def test_a_running_platform_can_switch_to_require(
+def test_prefer_admits_clients_without_tls_and_deploy_does_not_lock_them_out(
     target: KindTarget,
     settings: Settings,
     kubectl: Kubectl,
@@ -172,9 +180,30 @@ def test_a_running_platform_can_switch_to_require(
     tmp_path: Path,
     measured: Measured,
 ) -> None:
+    def open_sessions(stack: ExitStack, **login: str) -> None:
+        for endpoint in all_endpoints(target):
+            session = stack.enter_context(closing(log_in(target, endpoint, "held", **login)))
+            assert rows(session, "SELECT 1") == [(1,)]
+
+    apply("tls.mode=prefer")
+    before = kubectl.get("configmap", "ha")["data"]
+    with ExitStack() as encrypted:
+        open_sessions(encrypted, sslmode="require")
+        with ExitStack() as plain:
+            open_sessions(plain, sslmode="disable", **SQL_ROLE)
+            stopped = kube_flask_deploy(settings, tmp_path)
+        allowed = kube_flask_deploy(settings, tmp_path, "--dry-run")
+    assert allowed.returncode == 0, allowed.stdout + allowed.stderr
+    assert "were not checked" not in allowed.stdout
+    text = " ".join(stopped.stdout.split())
+    assert (stopped.returncode, "tls: {mode: prefer}" in text) == (1, True), text
+    assert set(re.findall(r"role (\S+), database todo, from \S+, (at port \d+|directly)", text)) == {
+        (SQL_ROLE["user"], way) for way in ("at port 5432", "at port 6432", "directly")
+    }
+    assert kubectl.get("configmap", "ha")["data"] == before
     # Check the rollout against the limits of the `drain` experiment, which drains one node after another.
     with recorded(with_http_writers("drain")) as live:
-        apply("tls.mode=require")
+        apply()
         live.wait_steady()
     assert_all_served(live, measured)
     assert sessions(target, kubectl, IN_CLEAR) == set()
@@ -182,7 +211,9 @@ def test_a_running_platform_can_switch_to_require(
     for endpoint in all_endpoints(target):
         for login in ({}, SQL_ROLE):
             log_in_verified(target, tmp_path / "ca.crt", endpoint, **login).close()
-            with pytest.raises(psycopg2.OperationalError, match=r"no encryption|SSL off|SSL required"):
+            with pytest.raises(
+                psycopg2.OperationalError, match=r"TLS is required|SSL required|no encryption"
+            ):
                 log_in(target, endpoint, "plain", sslmode="disable", **login)
     in_pod = ("exec", "deployment/todo", "--", "python3", "-c")
     assert kubectl(*in_pod, REQUEST_WITHOUT_TLS, "pgpool", "postgres-0.postgres").split() == ["403", "403"]
@@ -191,11 +222,9 @@ def test_a_running_platform_can_switch_to_require(
     )
     assert f'data-primary="{primary(target).name}"' in page
     kubectl("exec", primary(target).name, "--", "ha", "backups")  # Raises if it cannot read.
-    for jump in (["tls.mode=disable"], ["tls.mode=require", "tls.secret=another"]):
-        with pytest.raises(Refused, match="through prefer"):
-            kubectl(
-                *APPLY[settings.preset], "--dry-run=server", f"--filename={manifests_with(settings, *jump)}"
-            )
+    other = manifests_with(settings, "tls.secret=another")
+    with pytest.raises(Refused, match="change-the-secret"):
+        kubectl(*APPLY[settings.preset], "--dry-run=server", f"--filename={other}")
 
 
 @pytest.mark.full
@@ -249,11 +278,34 @@ def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
     apply: Apply,
     tmp_path: Path,
 ) -> None:
-    issue_certificate(OURS)
-    (tmp_path / "ca.crt").write_text(OURS.certificate_pem)
+    def write_own(values: dict[str, str]) -> None:
+        secret = {"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls", "stringData": values}
+        (tmp_path / "copy.json").write_text(json.dumps(secret | {"metadata": {"name": "shop-tls"}}))
+        kubectl("apply", "--server-side", f"--filename={tmp_path / 'copy.json'}")
+
+    def allow_another_secret() -> None:
+        kubectl("annotate", "statefulsets,configmaps", "--all", "kube-flask/tls-")
+
+    def await_ca(pem: str) -> None:
+        def verified() -> bool:
+            with suppress(psycopg2.OperationalError):
+                for endpoint in all_endpoints(target):
+                    log_in_verified(target, tmp_path / "ca.crt", endpoint).close()
+                return True
+            return False
+
+        (tmp_path / "ca.crt").write_text(pem)
+        eventually(verified, bool, within=ROLLOUT_S)
+        wait_healthy(target)
+
+    # The steps of "Change the Secret" in the manual, there and back.
+    built_in = {key: in_secret(kubectl, key).decode() for key in ("tls.crt", "tls.key", "ca.crt")}
+    write_own(built_in)
+    allow_another_secret()
     apply("tls.secret=shop-tls")
     try:
-        apply("tls.secret=shop-tls", "tls.mode=require")
+        issue_certificate(OURS)
+        await_ca(OURS.certificate_pem)
         kubectl("exec", primary(target).name, "--", "ha", "backups")  # Raises if it cannot read.
         before = timeline_and_containers(target, kubectl)
         issue_certificate(x509.new_ca("another", datetime.now(UTC), timedelta(days=1)))
@@ -268,8 +320,10 @@ def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
         assert sessions(target, kubectl, IN_CLEAR) == set()
         assert timeline_and_containers(target, kubectl) == before
     finally:
-        issue_certificate(OURS)
-        apply("tls.secret=shop-tls")
+        write_own(built_in)
+        await_ca(built_in["ca.crt"])
+        allow_another_secret()
+        apply()
 
 
 @pytest.mark.full
@@ -277,8 +331,8 @@ def test_your_own_certificate_is_presented_and_an_untrusted_one_is_ignored(
 def test_an_hour_of_ten_minute_certificates_and_a_new_ca_causes_no_errors(
     target: KindTarget, kubectl: Kubectl, apply: Apply, tmp_path: Path, measured: Measured
 ) -> None:
-    short = ("tls.mode=require", "tls.valid_min=10")
-    apply(*short)
+    short = "tls.valid_min=10"
+    apply(short)
     ca_file, first, leaves = tmp_path / "ca.crt", in_secret(kubectl, "ca.crt"), set()
     ca_file.write_bytes(first)
     before, turns = timeline_and_containers(target, kubectl), cycle(all_endpoints(target))
@@ -290,7 +344,7 @@ def test_an_hour_of_ten_minute_certificates_and_a_new_ca_causes_no_errors(
     with Writers(target) as writers:
         writers.sessions("open", all_endpoints(target), 10)
         writers.start("login", [log_in_and_write], 0.5, continue_on_error=True)
-        apply(*short, "tls.authority=2")
+        apply(short, "tls.authority=2")
         end = time.monotonic() + HOUR_S
         while time.monotonic() < end and not writers.failed():
             # Replace the CA file atomically, as the kubelet does in a client's pod.

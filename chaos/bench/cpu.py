@@ -21,7 +21,7 @@ from cluster.shell import StepFailed
 
 CLIENTS, PGBENCH_S = 4, 10
 OPTIONS = {**LOADS, RECONNECT: ("--builtin=select-only", "--connect")}
-LOGIN = "PGPASSWORD=$(cat /etc/kube-flask/secrets/todo-password) PGSSLMODE=disable"
+LOGIN = "PGPASSWORD=$(cat /etc/kube-flask/secrets/todo-password) PGSSLMODE=require"
 
 
 def measure(session: Session, runs: int, ours: KubeFlask, settings: Settings) -> None:
@@ -66,7 +66,7 @@ def _compare(ours: KubeFlask, load: str) -> Outcome:
         busy=overhead.spent(between, end, poolers),
         rest=overhead.spent(between, end, [primary, standby]),
     )
-    figures = {"tps.direct": direct, "tps.pgpool": pooled, "cpu_share": round(share, 3)}
+    figures = {"tps.direct": direct, "tps.pgpool": pooled, "cpu_share": round(share, 3), "tls": 1}
     return Outcome(
         figures, f"{direct:.0f} per second directly, {pooled:.0f} through pgpool, CPU share {share:.2f}"
     )

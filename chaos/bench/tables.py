@@ -258,14 +258,15 @@ def _cpu_medians(records: Sequence[Record], case: str, *figures: str) -> tuple[l
 
 
 def pgpool_cpu(records: Sequence[Record]) -> str:
-    """Return the table of pgpool's throughput and CPU time without TLS."""
+    """Return the table of pgpool's throughput and CPU time. Runs of 0.16.0 used no TLS."""
     rows = []
     for load in (*LOADS, RECONNECT):
         medians, runs = _cpu_medians(records, load, "tps.direct", "tps.pgpool", "cpu_share")
         if medians:
             rows.append((load, *(f"{tps:,.0f}" for tps in medians[:2]), f"{medians[2]:.2f}", runs))
+    has_tls = any(one.stage == CPU and "tls" in one.figures for one in records)
     heads = (
-        "transactions per second, without TLS",
+        f"transactions per second, {'with' if has_tls else 'without'} TLS",
         DIRECT,
         PGPOOL,
         "pgpool's CPU / client's and server's",

@@ -120,8 +120,6 @@ class Clients:
     """The password of the demo application's role. Empty if the application is not installed."""
     pooled: Sequence[Endpoint] = ()
     """The PgBouncer endpoint of each pooler pod, in the order in which clients try them."""
-    sslmode: str = "allow"
-    """Use TLS only if the platform requires it. Most clients connect for each operation, so handshakes are costly."""
     timeout_s: float | None = None
     """The experiment's `timeout_s`."""
     _made: dict[str, Workload] = field(default_factory=dict, init=False)
@@ -129,7 +127,7 @@ class Clients:
     @property
     def options(self) -> dict[str, str]:
         """The libpq options for encryption."""
-        return {"sslmode": self.sslmode, "gssencmode": "disable"}
+        return {"sslmode": "require", "gssencmode": "disable"}
 
     def login(self, application_name: str = NAME) -> Login:
         """Return the role's login. pgpool routes sessions by their application_name."""

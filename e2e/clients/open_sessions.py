@@ -66,6 +66,7 @@ def secret_variables(endpoint: Endpoint, login: Login) -> dict[str, str]:
         "PGDATABASE": login.database,
         "PGUSER": login.user,
         "PGPASSWORD": login.password,
+        "PGSSLMODE": "require",
         "JDBC_URL_POOLED": f"jdbc:postgresql://{address}?{jdbc_options}&user={login.user}&password={password}",
         **{name + suffix: url for name, url in urls.items() for suffix in ("", "_RO", "_POOLED")},
     }

@@ -107,14 +107,15 @@ class Program:
 
 
 QUIET = {"LOGGING_LEVEL_ROOT": "ERROR", "SPRING_MAIN_BANNER_MODE": "off"}
+NODE = {"NODE_OPTIONS": f'--require="{HERE / "server_name.cjs"}"'}
 PROGRAMS = {
     program.heading: program
     for program in (
         Program("Django", "django", python, environment={"DJANGO_SETTINGS_MODULE": "project"}),
         Program("SQLAlchemy", "sqlalchemy", python),
         Program("Spring, and JDBC", "spring", java, ("java", "javac", "mvn"), QUIET),
-        Program("Node", "node", node),
-        Program("Prisma", "prisma", prisma),
+        Program("Node", "node", node, environment=NODE),
+        Program("Prisma", "prisma", prisma, environment=NODE),
         # Debian has these drivers as php-cli and php-pgsql, and as ruby-activerecord and ruby-pg.
         Program("PHP", "pdo", lambda _: ("php", "work.php"), ("php",)),
         Program("Rails", "rails", lambda _: ("ruby", "work.rb"), ("ruby",)),

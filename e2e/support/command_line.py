@@ -23,12 +23,12 @@ def grow(settings: Settings, size: str) -> subprocess.Popen[str]:
     )
 
 
-def kube_flask_deploy(settings: Settings, cwd: Path) -> subprocess.CompletedProcess[str]:
+def kube_flask_deploy(settings: Settings, cwd: Path, *options: str) -> subprocess.CompletedProcess[str]:
     """Run `kube-flask deploy` with the settings and the images that `make up` has deployed."""
     tags = [f"--set=images.tag.{image}={tag}" for image, tag in builder.loaded_tags(settings).items()]
     files = [f"--settings={file}" for file in settings.files]
     command = [
-        *(settings.root / ".venv" / "bin" / "kube-flask", "deploy", "--no-build"),
+        *(settings.root / ".venv" / "bin" / "kube-flask", "deploy", "--no-build", *options),
         *(f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"),
         *(f"--preset={settings.preset}", *files, *tags, f"--set=images.registry={PREFIX}", *settings.synth),
     ]

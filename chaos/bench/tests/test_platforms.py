@@ -37,7 +37,7 @@ def cluster():
 def platform(request, cluster, monkeypatch):
     found = Patroni(cluster.control(), "127.0.0.1", "secret", "4.0.7", None)
     if request.param == "kube-flask":
-        access = SimpleNamespace(clients=replace(found.clients, sslmode="disable"), monitor=found.monitor)
+        access = SimpleNamespace(clients=found.clients, monitor=found.monitor)
         found = KubeFlask(None)
         found.control, found._access = cluster.control(), access
         monkeypatch.setattr(

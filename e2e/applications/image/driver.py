@@ -1,7 +1,8 @@
-"""Starts one application with its default database settings, and writes through its HTTP API until it exits.
+"""Starts one application with default database settings, and writes through its HTTP API until it exits.
 
-The argument names the application, and DB_HOST, DB_NAME, DB_USER and DB_PASSWORD its database. Each attempt is printed
-as a line of JSON. The applications listen on the loopback interface, and make no outbound calls.
+The argument names the application, and DB_HOST, DB_NAME, DB_USER and DB_PASSWORD its database. With DATABASE_CA, it
+gets the TLS settings of docs/how-to/applications.md. Each attempt is printed as a line of JSON.
+The applications listen on the loopback interface, and make no outbound calls.
 """
 
 import json
@@ -22,6 +23,7 @@ INTERVAL_S, REQUEST_S, START_S = 1 / 3, 15, 300
 WRITES_AT_ONCE = int(os.environ.get("WRITES_AT_ONCE") or REQUEST_S / INTERVAL_S + 1)
 LOG, PORT = Path("application.log"), 5432
 HOST, NAME, USER, PASSWORD = (os.environ[f"DB_{key}"] for key in ("HOST", "NAME", "USER", "PASSWORD"))
+CA = os.environ.get("DATABASE_CA", "")
 Write = Callable[[str], object]
 Started = tuple[subprocess.Popen[bytes], Write]
 
@@ -32,6 +34,7 @@ HOST = {HOST}:{PORT}
 NAME = {NAME}
 USER = {USER}
 PASSWD = `{PASSWORD}`
+SSL_MODE = {"require" if CA else "disable"}
 [server]
 HTTP_ADDR = 127.0.0.1
 DISABLE_SSH = true
@@ -133,6 +136,9 @@ def synapse() -> Started:
 def graphile() -> Started:
     """Start Graphile Worker. A write adds a job, and waits until it has run."""
     os.environ["DATABASE_URL"] = f"postgres://{USER}:{quote(PASSWORD, safe='')}@{HOST}:{PORT}/{NAME}"
+    if CA:
+        Path("ca.crt").write_text(CA)
+        os.environ |= {"PGSSLMODE": "require", "NODE_EXTRA_CA_CERTS": str(Path("ca.crt").resolve())}
 
     def write(token: str) -> object:
         return call("POST", f"3002/{token}", {})

@@ -25,7 +25,7 @@ func must[T any](value T, err error) T {
 
 func open(kind string) *sql.DB {
 	if kind == "pq" {
-		return must(sql.Open("postgres", "sslmode=prefer"))
+		return must(sql.Open("postgres", "sslmode=require"))
 	}
 	var options []stdlib.OptionOpenDB
 	if kind == "always" {

@@ -8,7 +8,7 @@ const every = 1000 * EVERY_S;
 async function work(session) {
   const first = performance.now() + (every * session) / SESSIONS;
   // Avoid pg.Pool, which would silently replace a closed session.
-  const client = new pg.Client({ connectionString: DATABASE_URL_POOLED });
+  const client = new pg.Client({ connectionString: DATABASE_URL_POOLED, ssl: { rejectUnauthorized: false } });
   client.on("error", () => {}); // The next query fails and reports the error.
   await client.connect();
   for (let number = 0, failure = ""; !failure; number++) {
