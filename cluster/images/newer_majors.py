@@ -1,5 +1,6 @@
 """Adds the major versions of PostgreSQL that Debian does not package to the postgres image, one layer each."""
 
+import os
 from functools import cache
 from itertools import pairwise
 from pathlib import Path
@@ -19,6 +20,8 @@ from synth.settings.versions import DEFAULT, MAJORS, in_image, major_of
 
 Origin = Literal["PGDG", "conda-forge"]
 PGDG = "http://apt.postgresql.org/pub/repos/apt"
+TEST_SOURCE = "KUBE_FLASK_ALLOW_TEST_POSTGRESQL"
+"""The environment variable that lets a machine without access to PGDG use conda-forge, if it is 1."""
 CONDA_EXTENSIONS = {"postgresql-{}-pgvector": "pgvector"}
 """conda-forge's names for Debian's packages. `{}` stands for the major version."""
 
@@ -35,9 +38,10 @@ def pgdg_reachable() -> bool:
 def origin(source: Source) -> Origin:
     """Return where the newer versions come from.
 
-    A machine that pulls images never falls back: an outage of PGDG must not change the collation library of an image.
+    Only a request allows a fallback: an outage of PGDG must not change the collation library of an image.
     """
-    return "PGDG" if source.kind == "pull" or pgdg_reachable() else "conda-forge"
+    may_fall_back = source.kind != "pull" and os.environ.get(TEST_SOURCE) == "1"
+    return "conda-forge" if may_fall_back and not pgdg_reachable() else "PGDG"
 
 
 def dockerfile(origin: Origin) -> str:
@@ -52,12 +56,13 @@ def intermediate(major: int) -> str:
 
 def require_available(settings: Settings, source: Source) -> None:
     """Raise StepFailed if this machine cannot get the version or one of its extra packages."""
-    if origin(source) == "PGDG":
+    if source.kind == "pull" or pgdg_reachable():
         return
-    if not conda.available():
+    if origin(source) == "PGDG" or not conda.available():
         raise StepFailed(
             f"PostgreSQL {settings.major} comes from {PGDG}, which is not reachable",
-            "allow access to it, or install micromamba to take PostgreSQL from conda-forge",
+            f"allow access to it. Only for tests, install micromamba and set {TEST_SOURCE}=1, which takes "
+            "conda-forge's build; its ICU may sort text differently",
         )
     _conda_extensions(settings, settings.major)
 

@@ -1,8 +1,10 @@
 """Builds the postgres images of the oldest and the newest major version, for the tests of major upgrades."""
 
+import os
 from dataclasses import replace
+from unittest.mock import patch
 
-from cluster.images import builder
+from cluster.images import builder, newer_majors
 from cluster.kind import load_images
 from cluster.offline import sources
 from cluster.settings import Settings
@@ -19,6 +21,7 @@ def version_tag(settings: Settings, shell: Shell, major: int) -> str:
     return _build(replace(settings, packages=(f"postgresql-{major}-pgvector",), major=major), shell)
 
 
+@patch.dict(os.environ, {newer_majors.TEST_SOURCE: "1"})
 def _build(wanted: Settings, shell: Shell) -> str:
     source = sources.choose(wanted)
     tag = builder.tags(shell, wanted, source)["postgres"]

@@ -39,12 +39,13 @@ class Versions(Shell):
 
 @pytest.fixture(autouse=True)
 def builds(monkeypatch):
-    """Record Docker's builds on a machine that has micromamba and cannot reach PGDG."""
+    """Record Docker's builds on a machine that may use conda-forge and cannot reach PGDG."""
     recorded = []
 
     def build(shell, context, tag, *, target, args, dockerfile=None):
         recorded.append((dockerfile and dockerfile.name, tag, args))
 
+    monkeypatch.setenv(newer_majors.TEST_SOURCE, "1")
     monkeypatch.setattr(docker, "build", build)
     monkeypatch.setattr(docker, "has_image", lambda *_: False)
     monkeypatch.setattr(wheels, "ensure", lambda *_: None)
@@ -116,6 +117,13 @@ def test_without_pgdg_the_version_is_downloaded_once_from_conda_forge(builds, tm
     for _ in range(2):
         builder.build(Versions(tmp_path / "log"), settings, OFFLINE, IMAGE)
     assert len(downloads) == 2
+
+
+def test_conda_forge_is_used_only_on_request(builds, tmp_path, monkeypatch):
+    monkeypatch.delenv(newer_majors.TEST_SOURCE)
+    with pytest.raises(StepFailed, match=r"PostgreSQL 18 comes from .*, which is not reachable"):
+        builder.build(Versions(tmp_path / "log"), NEWER, OFFLINE, IMAGE)
+    assert builds == []
 
 
 def test_what_needs_pgdg_is_refused_before_any_build(builds, tmp_path, monkeypatch):
