@@ -21,7 +21,6 @@ from e2e.support.other_deployment import OtherDeployment
 from e2e.support.upgraded_deployment import NEW, OLD, PooledWriters, UpgradedDeployment, expected_wait_s
 from e2e.support.version_images import load_version_images
 from e2e.support.waiting import eventually
-from ha.upgrade.remaining_tasks import ICU_VERSION
 
 pytestmark = [pytest.mark.full, pytest.mark.major_upgrade, pytest.mark.only_on("kind")]
 
@@ -40,7 +39,7 @@ DATA = (
     "CREATE UNLOGGED TABLE cache (id serial PRIMARY KEY)",
     "SELECT lo_from_bytea(4242, 'a large object')",
 )
-REBUILD = "REINDEX INDEX CONCURRENTLY public.in_new_unicode"
+REBUILT = "SET enable_seqscan = off; SELECT count(*) FROM words WHERE upper(word) = U&'\\A7CBA'"
 """The indexed letter has an upper case only in the Unicode version of PostgreSQL 18."""
 CHANGE = "UPDATE still SET note = clock_timestamp() WHERE id % 7 = 0"
 """No later write touches this table, so a standby that was linked too early would differ for good."""
@@ -127,6 +126,7 @@ def interrupt_upgrade(platform, step, victims, fault):
         eventually(writers.stored, lambda rows: len(rows) > acknowledged, within=DEADLINES.healthy)
     assert writers.lost() == set()
     assert_same_everywhere(platform, content)
+    assert platform.sql(platform.wait_healthy()[0]["name"], REBUILT) == [str(int(ended_on == NEW))]
     return ended_on
 
 
@@ -172,16 +172,14 @@ def test_a_refused_upgrade_stops_nothing(platform, create, drop, message):
 
 def test_an_upgrade_then_a_failover_and_restores_of_both_versions(platform, measured):
     platform.roll_out()
-    icu_version = platform.sql("postgres-0", ICU_VERSION)
     output, writers = upgrade_under_writers(platform)
     measured("longest_wait_s", writers.longest_wait_s())
     assert f"--lineage {platform.old_lineage}" in output
-    needs_reindex = platform.sql("postgres-0", ICU_VERSION) != icu_version
-    assert ("REINDEX INDEX CONCURRENTLY public.sorted_by_icu" in output) is needs_reindex
     new_lineage, primary = platform.wait_for_backup(), platform.wait_healthy()[0]["name"]
     assert "pg_upgrade warns: " in output
-    assert f"To do: in the database shop: {REBUILD}" in output
-    platform.sql(primary, REBUILD)
+    assert "in the database shop: public.in_new_unicode" in output
+    assert platform.sql(primary, "SELECT count(*) FROM pg_index WHERE NOT indisvalid") == ["0"]
+    assert platform.sql(primary, REBUILT) == ["1"]
     assert new_lineage != platform.old_lineage
 
     platform.kill(platform.containers([primary]))

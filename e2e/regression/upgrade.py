@@ -20,11 +20,13 @@ from ha.base.settings import Settings
 from ha.postgres.cloning.private_server import is_ready, private_server
 from ha.postgres.config.files import render_config
 from ha.postgres.data_directory import Volume
+from ha.postgres.index_rebuild import rebuild_and_open
 from ha.postgres.server import Server
 from ha.postgres.version import installed, program
 from ha.upgrade import checks, estimates, remaining_tasks
 from ha.upgrade.checks import UpgradeRefused
 from ha.upgrade.pg_upgrade import PRIVATE, PgUpgrade
+from ha.upgrade.stale_indexes import close_stale_databases
 from ha.upgrade.trial_load import trial_load
 from ha.upgrade.work_folder import WorkFolder
 
@@ -106,14 +108,18 @@ def run(settings: Settings, volume: Volume) -> Iterator[str]:
         checks.in_each_database(server, REMOVE_ATTRIBUTE_VERSIONS)
         yield from checks.database_problems(server)
         pg_upgrade.initialize()
-        tasks = remaining_tasks.text_tasks(server, pg_upgrade.check().relations)
+        warned = pg_upgrade.check().relations
+        tasks = remaining_tasks.text_tasks(server, warned)
         trial_load(settings, work, NEW, estimates.count_objects(server).large_objects, nothing)
         schema, icu_version = dump(settings, "schema"), remaining_tasks.icu_version(server)
     pg_upgrade.initialize()
     pg_upgrade.link()
+    close_stale_databases(settings, work, warned, icu_version, nothing)
     work.swap()
     with running(settings, volume) as server:
-        tasks += remaining_tasks.tasks_after_upgrade(server, icu_version)
+        if not rebuild_and_open(server, print):
+            yield "an index was not rebuilt"
+        tasks += remaining_tasks.tasks_after_upgrade(server)
         print(f"{len(schema)} lines of schema, {len(rows)} of data. To do:", *tasks, sep="\n", flush=True)
         yield from differences(schema, dump(settings, "schema"))
         yield from differences(rows, dump(settings, "data"))
@@ -121,7 +127,7 @@ def run(settings: Settings, volume: Volume) -> Iterator[str]:
         damaged = DAMAGED.findall(checked.stdout)
         if checked.returncode and not damaged:
             yield f"pg_amcheck failed: {checked.stdout}{checked.stderr}"
-        yield from (f"{name} is damaged" for name in damaged if not any(one.endswith(name) for one in tasks))
+        yield from (f"{name} is damaged" for name in damaged)
 
 
 def main() -> int:

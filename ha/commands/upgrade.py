@@ -76,9 +76,15 @@ def _check(settings: Settings, primary: str, waivers: Mapping[str, bool]) -> Map
 def _findings(plan: Mapping[str, Any]) -> list[str]:
     """Return the lines about what the upgrade leaves to do. An older agent reports none."""
     lines = [f"pg_upgrade warns: {warning}" for warning in plan.get("warnings", ())]
+    if indexes := plan.get("indexes"):
+        lines += [
+            f"PostgreSQL {plan['to']} treats some text differently, so the upgrade rebuilds these indexes. "
+            "That adds to the downtime of their databases:",
+            *(f"  {index}" for index in indexes),
+        ]
     if notes := plan.get("notes"):
         lines += [
-            f"PostgreSQL {plan['to']} treats some text differently. "
+            f"PostgreSQL {plan['to']} computes some stored values differently. "
             "After the upgrade, searches can miss rows until you have done this:",
             *(f"  {note}" for note in notes),
         ]

@@ -360,7 +360,7 @@ def step_down(now: Snapshot) -> Action | None:
 
 def admit_writers(now: Snapshot) -> Action | None:
     """Admit clients once enough standbys acknowledge, and end a forced promotion once all instances are back."""
-    if now.may_admit and now.me.confirming >= now.quorum.sync_standbys:
+    if now.may_admit and not now.is_held_for_reindex and now.me.confirming >= now.quorum.sync_standbys:
         return Step.ADMIT_CLIENTS
     if now.record and now.record.is_forced and all_back(now.quorum, now.peers(now.voters)):
         return Persist(replace(now.record, forced=NEVER))

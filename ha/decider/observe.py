@@ -145,6 +145,7 @@ class Observer:
             is_held_for_restore=instance.in_place_restore.holds,
             is_cancelled=instance.cancelled is not None,
             is_held_for_upgrade=self._executor.upgrade.holds_data,
+            is_held_for_reindex=self._executor.upgrade.holds_clients,
             upgraded_in=self._executor.upgrade.upgraded_in,
             is_resuming=control.resuming,
             is_silent=control.sampler.is_silent,

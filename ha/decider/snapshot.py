@@ -127,6 +127,8 @@ class Snapshot:
     admits_clients: bool
     has_outdated_login: bool
     receives_in_agent: bool
+    is_held_for_reindex: bool = False
+    """The upgrade wants clients to wait until it has rebuilt the indexes."""
     site: View | None = None
     """None without the setting `site`."""
     unreached: frozenset[str] = frozenset()

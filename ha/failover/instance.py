@@ -42,6 +42,7 @@ from ha.postgres.config.derived_parameters import DerivedParameters
 from ha.postgres.data_directory import Volume
 from ha.postgres.growth.data_size import data_size
 from ha.postgres.growth.grower import Grower
+from ha.postgres.index_rebuild import IndexRebuild
 from ha.postgres.monitoring.disk_activity import WriteCheck
 from ha.postgres.monitoring.early_warnings import EarlyWarnings
 from ha.postgres.monitoring.status import Answers, LogOnce, NodeStatus
@@ -147,6 +148,7 @@ class Instance:
             self.voter, self.volume, self.control.stop, self.peers.forget, self.control.beat
         )
         self.set_aside = SetAsideReport(settings.me, settings.volume)
+        self.index_rebuild = IndexRebuild(self.server, self.status)
         self.early_warnings = EarlyWarnings(self.server, lambda: self.control.status().role)
         self.back_off = ElectionBackOff()
         self.campaign = Campaign(settings, self.voter, self.control, self.peers, self.phases)

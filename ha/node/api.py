@@ -185,6 +185,7 @@ class Endpoints:
             "failpoints": self._instance.settings.failpoints.active,
             "undone": (
                 *self._instance.databases.problems,
+                *self._instance.index_rebuild.problems,
                 *self._instance.control.logical_slots.problems,
                 *self._instance.control.altered.warnings(self._instance.settings.me),
                 *self._instance.set_aside.warnings,

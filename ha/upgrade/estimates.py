@@ -22,6 +22,8 @@ KB = 1 << 10
 COUNTS = "SELECT (SELECT count(*) FROM pg_class WHERE oid >= 16384), (SELECT count(*) FROM pg_largeobject_metadata)"
 FIXED_BYTES, DATABASE_BYTES, RELATION_BYTES, LARGE_OBJECT_BYTES = 320 * MB, 16 * MB, 32 * KB, 1 * KB
 """The space for the new version's catalogs, their WAL, the dumps and the archive for the standbys."""
+REINDEX_FACTOR = 3
+"""REINDEX writes a second copy of an index, its WAL, and temporary files for sorting."""
 MARGIN_BYTES = 128 * MB
 """More than a trial load writes between two checks of the free space."""
 MIN_LIMIT_S, LIMIT_FACTOR = 300.0, 10.0
@@ -35,6 +37,7 @@ class Counts:
     databases: int
     relations: int
     large_objects: int
+    largest_stale_index_bytes: int = 0
 
 
 @dataclass(frozen=True)
@@ -59,6 +62,7 @@ def needed_bytes(counts: Counts, space: DiskSpace | None) -> int:
         + counts.databases * DATABASE_BYTES
         + counts.relations * RELATION_BYTES
         + counts.large_objects * LARGE_OBJECT_BYTES
+        + counts.largest_stale_index_bytes * REINDEX_FACTOR
     )
 
 

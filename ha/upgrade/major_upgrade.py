@@ -10,9 +10,9 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -27,7 +27,7 @@ from ha.failover.start_decision import StartStandby
 from ha.failover.switchover import checkpoint_holders, newer_primary
 from ha.postgres.cloning.clone import Abandoned
 from ha.postgres.data_directory import read_control
-from ha.postgres.limits.disk_space import disk_space_of
+from ha.postgres.limits.disk_space import MB, disk_space_of
 from ha.postgres.monitoring.status import is_confirmed
 from ha.postgres.version import major_of, wanted_major
 from ha.quorum.candidacy import close, start_election
@@ -37,6 +37,7 @@ from ha.upgrade import checks, estimates, remaining_tasks
 from ha.upgrade.catalog_archive import CatalogArchive, Origin
 from ha.upgrade.checks import UpgradeRefused
 from ha.upgrade.pg_upgrade import PgUpgrade
+from ha.upgrade.stale_indexes import close_stale_databases
 from ha.upgrade.trial_load import trial_load
 from ha.upgrade.untrusted_code import untrusted_code
 from ha.upgrade.work_folder import WorkFolder
@@ -51,6 +52,8 @@ REPLAY_S = 30.0
 STATUS_S = 3.0
 MAKE_WAY_S = 60.0
 """How long a primary without upgraded standbys stays down, so that they abandon their clones and hold an election."""
+REINDEX_WAIT_S = 60.0
+"""How long all clients wait for the indexes. Afterwards, only the databases that still lack some stay closed."""
 FAILURES = (RuntimeError, psycopg2.Error, OSError, SettingsError)
 
 
@@ -72,6 +75,9 @@ class Prepared:
     counts: estimates.Counts
     warnings: list[str]
     tasks: list[str]
+    warned: Mapping[str, set[int]]
+    icu_version: str
+    indexes: list[str]
 
 
 class MajorUpgrade:
@@ -89,6 +95,8 @@ class MajorUpgrade:
         """For `ha upgrade`: the `state` (running, passed or failed), the `steps` so far, and the results."""
         self.holds_data = False
         """Whether PostgreSQL must stay down. It changes only under the vote lock."""
+        self.holds_clients = False
+        """Whether clients must keep waiting, because a closed database would give them errors."""
         self.upgraded_in: Epoch | None = None
         """While the upgraded data awaits its election: the epoch in which this instance was primary."""
 
@@ -125,6 +133,7 @@ class MajorUpgrade:
             log.error("the upgrade has stopped: %s", error)
             result["error"] = str(error).strip()
         finally:
+            self.holds_clients = False
             self._remove_work_folder()
             self.finish(result)
 
@@ -159,6 +168,7 @@ class MajorUpgrade:
             "limit_s": estimates.time_limit_s(expected_s),
             "warnings": prepared.warnings,
             "notes": prepared.tasks,
+            "indexes": prepared.indexes,
         }
 
     def _prepare(self, waivers: Waivers) -> Prepared:
@@ -180,8 +190,27 @@ class MajorUpgrade:
         pg_upgrade = PgUpgrade(instance.settings, self._work, self._old, self._new, self._why_stop_writing)
         pg_upgrade.initialize()
         warnings = pg_upgrade.check()
-        tasks = remaining_tasks.text_tasks(instance.server, warnings.relations)
-        return Prepared(pg_upgrade, counts, warnings.messages, tasks)
+        server, warned = instance.server, warnings.relations
+        stale = [
+            (database, index)
+            for database in checks.databases(server)
+            for index in remaining_tasks.stale_indexes(server, database, warned)
+        ]
+        if stale:
+            counts = replace(counts, largest_stale_index_bytes=max(index.size for _, index in stale))
+            self._require(*self._instance_problems(counts))
+        return Prepared(
+            pg_upgrade,
+            counts,
+            warnings.messages,
+            remaining_tasks.text_tasks(server, warned),
+            warned,
+            remaining_tasks.icu_version(server),
+            [
+                f"in the database {database}: {index.name} ({index.size // MB} MB)"
+                for database, index in stale
+            ],
+        )
 
     def _instance_problems(self, counts: estimates.Counts) -> list[str]:
         instance = self._instance
@@ -225,10 +254,7 @@ class MajorUpgrade:
         prepared = self._prepare(waivers)
         self._step("writing a checkpoint")
         self._work.sync()
-        limit_s, icu_version = (
-            estimates.time_limit_s(checked[1]),
-            remaining_tasks.icu_version(instance.server),
-        )
+        limit_s = estimates.time_limit_s(checked[1])
         try:
             instance.switchover.prepare()
             self._require(*self._instance_problems(prepared.counts))
@@ -236,16 +262,17 @@ class MajorUpgrade:
             self._step("pausing PgBouncer")
             with instance.switchover.pools.paused(for_s=limit_s), self._holding_data():
                 began = time.monotonic()
-                origin = self._replace_data(prepared.pg_upgrade, began + limit_s)
+                origin = self._replace_data(prepared, began + limit_s)
             self.upgraded_in = self._epoch
             self._await(self._is_elected)
         finally:
             instance.upgrading_until, self.upgraded_in = 0.0, None
             instance.wake.set()
         self._await_acknowledgement()
+        closed = self._await_indexes()
         waited_s = time.monotonic() - began
         log.info("decision upgraded to PostgreSQL %d: clients waited %.1f s", self._new, waited_s)
-        notes = list(dict.fromkeys([*prepared.tasks, *self._finish(archive, origin, icu_version)]))
+        notes = [*closed, *prepared.tasks, *self._finish(archive, origin)]
         # The operator may have closed the terminal.
         for note in notes:
             log.warning("to do after the upgrade: %s", note)
@@ -272,6 +299,22 @@ class MajorUpgrade:
                 self._make_way()
             raise
 
+    def _await_indexes(self) -> list[str]:
+        """Admit clients once the indexes are rebuilt or that takes too long. Return a note for each closed database."""
+        rebuild = self._instance.index_rebuild
+        if not self.holds_clients:
+            return []
+        self._step("rebuilding the indexes that depend on text rules")
+        self._deadline = min(self._deadline, time.monotonic() + REINDEX_WAIT_S)
+        while not (rebuild.is_finished or self._why_stop()):
+            rebuild.start()
+            self._work.beat()
+            time.sleep(POLL_S)
+        self.holds_clients = False
+        self._instance.wake.set()
+        problems = [] if rebuild.is_finished else rebuild.problems or ["some databases are still closed"]
+        return [f"watch `ha status`, because {one}" for one in problems]
+
     def _make_way(self) -> None:
         """Stay down until the standbys have elected a primary. This instance has the most WAL, and would win again."""
         self._deadline = time.monotonic() + MAKE_WAY_S
@@ -283,7 +326,7 @@ class MajorUpgrade:
                 self._work.beat()
                 time.sleep(POLL_S)
 
-    def _finish(self, archive: ArchivePosition | None, origin: Origin, icu_version: str) -> list[str]:
+    def _finish(self, archive: ArchivePosition | None, origin: Origin) -> list[str]:
         """Complete the old version's WAL archive, and return what is left for the operator to do."""
         instance, notes = self._instance, []
         if archive:
@@ -292,10 +335,10 @@ class MajorUpgrade:
                 archive_last_wal, PgBackRest(instance.settings), archive, self._work.old, origin.wal_end
             )
             notes = _attempt(push, f"the backups of PostgreSQL {self._old} lack its last writes")
-        tasks = partial(remaining_tasks.tasks_after_upgrade, instance.server, icu_version)
-        return [*notes, *_attempt(tasks, "check the versions of extensions and ICU collations yourself")]
+        tasks = partial(remaining_tasks.tasks_after_upgrade, instance.server)
+        return [*notes, *_attempt(tasks, "check the versions of extensions yourself")]
 
-    def _replace_data(self, pg_upgrade: PgUpgrade, deadline: float) -> Origin:
+    def _replace_data(self, prepared: Prepared, deadline: float) -> Origin:
         """Stop PostgreSQL, upgrade its data, and start it as a standby.
 
         A vote meanwhile binds this instance, but reports no position before PostgreSQL runs (failover.md, rule 4).
@@ -317,7 +360,13 @@ class MajorUpgrade:
             origin = self._await_standbys()
             self._step("running pg_upgrade --link")
             work.copy_configuration()
-            pg_upgrade.link()
+            prepared.pg_upgrade.link()
+            self._step("looking for indexes that depend on text rules")
+            self.holds_clients = bool(
+                close_stale_databases(
+                    instance.settings, work, prepared.warned, prepared.icu_version, self._why_stop
+                )
+            )
             self._step("archiving the new catalogs for the standbys")
             CatalogArchive(work).write(origin)
             work.sync()
@@ -328,6 +377,7 @@ class MajorUpgrade:
                 work.swap(between=lambda: self._step("replacing the data directory"))
         except BaseException:
             # The servers that pg_upgrade starts outlive it.
+            self.holds_clients = False
             instance.server.kill_and_wait()
             work.recover()
             raise

@@ -1,4 +1,4 @@
-"""List what the operator must do after an upgrade: rebuild what depends on text rules, and update extensions.
+"""List what an upgrade makes outdated: indexes, which the agent rebuilds, and stored values and extensions.
 
 An index that was built with other rules for case, word boundaries or sorting silently misses rows. From PostgreSQL 18
 on, full-text search and pg_trgm follow the database's locale provider instead of libc. Each major version also has a
@@ -8,17 +8,14 @@ newer Unicode version for the builtin provider, and may come with another ICU.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import NamedTuple
 
 from ha.postgres.server import Server
 from ha.upgrade.checks import databases, in_each_database, query_catalog
 
-__all__ = ["ICU_VERSION", "icu_version", "tasks_after_upgrade", "text_tasks"]
+__all__ = ["ICU_VERSION", "Index", "icu_version", "stale_indexes", "tasks_after_upgrade", "text_tasks"]
 
-REINDEX = """
-'REINDEX INDEX ' || CASE WHEN indisexclusion THEN '' ELSE 'CONCURRENTLY ' END || indexrelid::regclass::text
-"""
-"""The statement for a row of pg_index. The index of an exclusion constraint cannot be rebuilt concurrently."""
-TEXT_TASKS = rf"""
+TEXT_RULES = r"""
 WITH here AS (
     SELECT datlocprovider <> 'c' AS has_new_rules FROM pg_database WHERE datname = current_database()
 ), sensitive AS (
@@ -41,11 +38,12 @@ WITH here AS (
 ), relation AS (
     SELECT oid, oid::regclass::text AS name, relkind, relowner::regrole::text AS owner FROM pg_class
     WHERE oid >= 16384 AND relpersistence <> 't'
-), task (step, text) AS (
-    SELECT 1, {REINDEX} FROM pg_index JOIN relation ON oid = indexrelid
-    WHERE relkind = 'i' AND indexrelid IN (SELECT id FROM affected WHERE catalog = 'pg_index')
+)
+"""
+TEXT_INDEXES = f"{TEXT_RULES} SELECT id FROM affected WHERE catalog = 'pg_index'"
+TEXT_TASKS = f"""{TEXT_RULES}, task (step, text) AS (
     -- An UPDATE recomputes a generated column only if it assigns to a column that the expression reads.
-    UNION ALL SELECT 2, concat(
+    SELECT 1, concat(
         'as the role ', owner, ': UPDATE ONLY ', name, ' SET ', source, ' = ', source,
         ' WHERE ', quote_ident(attname), '::text IS DISTINCT FROM (', pg_get_expr(adbin, adrelid), ')::text')
     FROM pg_attrdef d JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) JOIN relation r ON r.oid = adrelid,
@@ -57,13 +55,13 @@ WITH here AS (
     ) AS read
     WHERE relkind = 'r' AND attgenerated = 's' AND source IS NOT NULL
       AND d.oid IN (SELECT id FROM affected WHERE catalog = 'pg_attrdef')
-    UNION ALL SELECT 3, concat('recompute the tsvector column ', quote_ident(attname), ' of ', name)
+    UNION ALL SELECT 2, concat('recompute the tsvector column ', quote_ident(attname), ' of ', name)
     FROM pg_attribute JOIN relation ON oid = attrelid, here
     WHERE has_new_rules AND relkind = 'r' AND atttypid = 'tsvector'::regtype AND attgenerated = ''
-    UNION ALL SELECT 4, 'REFRESH MATERIALIZED VIEW ' || name FROM relation, here
+    UNION ALL SELECT 3, 'REFRESH MATERIALIZED VIEW ' || name FROM relation, here
     WHERE relkind = 'm' AND (oid = ANY (%(warned)s::oid[]) OR has_new_rules
         AND oid IN (SELECT attrelid FROM pg_attribute WHERE atttypid = 'tsvector'::regtype))
-    UNION ALL SELECT 5, concat('check that the rows of ', name, ' still satisfy its constraints and partition bounds')
+    UNION ALL SELECT 4, concat('check that the rows of ', name, ' still satisfy its constraints and partition bounds')
     FROM relation WHERE relkind IN ('r', 'p') AND oid = ANY (%(warned)s::oid[])
 )
 SELECT text FROM task ORDER BY step, text
@@ -73,7 +71,7 @@ SELECT 'ALTER EXTENSION ' || quote_ident(name) || ' UPDATE' FROM pg_available_ex
 WHERE installed_version <> default_version
 """
 ICU_VERSION = "SELECT pg_collation_actual_version(oid) FROM pg_collation WHERE collname = 'und-x-icu'"
-ICU_INDEXES = rf"""
+ICU_INDEXES = r"""
 WITH RECURSIVE icu AS (
     SELECT c.oid FROM pg_collation c, pg_database
     WHERE datname = current_database() AND 'i' = CASE collprovider WHEN 'd' THEN datlocprovider ELSE collprovider END
@@ -89,14 +87,15 @@ WITH RECURSIVE icu AS (
     SELECT whole FROM part WHERE collate_by IN (TABLE icu) AND whole <> 0
     UNION SELECT whole FROM part JOIN sorted USING (type) WHERE whole <> 0
 )
-SELECT {REINDEX} FROM pg_index WHERE indcollation::oid[] && ARRAY(TABLE icu)
-UNION SELECT {REINDEX} FROM pg_index, regexp_matches(concat(indexprs, indpred), ':inputcollid (\d+)', 'g') AS used (ids)
+SELECT indexrelid FROM pg_index WHERE indcollation::oid[] && ARRAY(TABLE icu)
+UNION SELECT indexrelid
+FROM pg_index, regexp_matches(concat(indexprs, indpred), ':inputcollid (\d+)', 'g') AS used (ids)
 WHERE ids[1]::oid = ANY (ARRAY(TABLE icu))
-UNION SELECT {REINDEX} FROM pg_index JOIN pg_depend ON (classid, objid) = ('pg_class'::regclass, indexrelid)
+UNION SELECT indexrelid FROM pg_index JOIN pg_depend ON (classid, objid) = ('pg_class'::regclass, indexrelid)
 JOIN pg_attribute ON (refclassid, refobjid, refobjsubid) = ('pg_class'::regclass, attrelid, attnum)
 WHERE num_nonnulls(indexprs, indpred) > 0 AND attcollation = ANY (ARRAY(TABLE icu) || 0::oid) AND atttypid IN (
     TABLE sorted UNION SELECT oid FROM pg_type WHERE typcollation <> 0)
-UNION SELECT {REINDEX} FROM pg_index
+UNION SELECT indexrelid FROM pg_index
 JOIN pg_attribute ON attrelid = indexrelid AND attnum <= indnkeyatts AND attcollation = 0
 JOIN pg_opclass o ON o.oid = indclass[attnum - 1] JOIN pg_am am ON am.oid = opcmethod
 WHERE amname <> 'hash' AND (amname <> 'gin' OR opcname = 'array_ops') AND atttypid IN (TABLE sorted)
@@ -106,26 +105,48 @@ WHERE amname <> 'hash' AND (amname <> 'gin' OR opcname = 'array_ops') AND atttyp
 An expression or a predicate counts if it uses such a column. The cases are a UNION, because OR would
 search the types again for each index.
 """
+DESCRIBE = """
+SELECT oid, oid::regclass::text, relpages::bigint * current_setting('block_size')::int FROM pg_class
+WHERE oid >= 16384 AND relkind = 'i' AND relpersistence <> 't' AND oid IN ({}) ORDER BY 2
+"""
+
+
+class Index(NamedTuple):
+    """An index. `size` is an estimate in bytes."""
+
+    oid: int
+    name: str
+    size: int
 
 
 def _task(database: str, text: str) -> str:
     return f"in the database {database}: {text}"
 
 
-def text_tasks(server: Server, warned: Mapping[str, Collection[int]]) -> list[str]:
-    """Return what must be rebuilt because the new version treats text differently. Raises psycopg2.Error.
+def stale_indexes(
+    server: Server, database: str, warned: Mapping[str, Collection[int]], *, has_new_icu: bool = False
+) -> list[Index]:
+    """Return the indexes that can miss rows on the new version. Raises psycopg2.Error.
 
     warned: for each database, the OIDs of the relations that pg_upgrade has warned about.
+    has_new_icu: the new version has another ICU, which may sort differently. PostgreSQL does not notice that.
     """
+    queries = [_with_oids(TEXT_INDEXES, warned.get(database, ())), *[ICU_INDEXES] * has_new_icu]
+    query = DESCRIBE.format(" UNION ".join(f"({one})" for one in queries))
+    return [Index(*row) for row in query_catalog(server, database, query)]
+
+
+def text_tasks(server: Server, warned: Mapping[str, Collection[int]]) -> list[str]:
+    """Return the stored values that the new version would compute differently. Raises psycopg2.Error."""
     return [
         _task(database, text)
         for database in databases(server)
-        for (text,) in query_catalog(server, database, _with_oids(warned.get(database, ())))
+        for (text,) in query_catalog(server, database, _with_oids(TEXT_TASKS, warned.get(database, ())))
     ]
 
 
-def _with_oids(oids: Collection[int]) -> str:
-    return TEXT_TASKS % {"warned": f"ARRAY{sorted(oids)}"}
+def _with_oids(query: str, oids: Collection[int]) -> str:
+    return query % {"warned": f"ARRAY{sorted(oids)}"}
 
 
 def icu_version(server: Server) -> str:
@@ -133,10 +154,6 @@ def icu_version(server: Server) -> str:
     return "".join(version for (version,) in server.query(ICU_VERSION))
 
 
-def tasks_after_upgrade(server: Server, old_icu_version: str) -> list[str]:
-    """Return the statements that only the upgraded server can list. Raises psycopg2.Error.
-
-    Extensions keep their versions. Another ICU may sort differently, and PostgreSQL does not notice that.
-    """
-    queries = [OUTDATED, *([ICU_INDEXES] if icu_version(server) != old_icu_version else [])]
-    return [_task(*row) for query in queries for row in in_each_database(server, query)]
+def tasks_after_upgrade(server: Server) -> list[str]:
+    """Return the statements that update the extensions, which keep their versions. Raises psycopg2.Error."""
+    return [_task(*row) for row in in_each_database(server, OUTDATED)]

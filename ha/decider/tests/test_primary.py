@@ -82,6 +82,15 @@ def test_clients_are_admitted_once_a_standby_acknowledges(world: World, confirmi
     assert world.control.admission.is_open is bool(confirming)
 
 
+def test_clients_wait_while_an_upgrade_rebuilds_indexes(world: World) -> None:
+    world.others.say["postgres-0"] = FOLLOWER
+    world.control.confirmed.standbys = 1
+    for holds in (True, False):
+        world.decider.upgrade.holds_clients = holds
+        world.tick()
+        assert world.control.admission.is_open is not holds
+
+
 def test_a_forced_primary_is_not_fenced_until_the_other_instances_are_back(world: World) -> None:
     world.remember(replace(LEADING, forced=FOUR))
     world.control.confirmed.standbys = 0

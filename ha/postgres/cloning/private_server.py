@@ -61,12 +61,12 @@ def prepare_recovery(settings: Settings, data: Path, signal_file: str) -> None:
 
 @contextmanager
 def private_server(
-    settings: Settings, data: Path, parameters: Mapping[str, str], beat: Callable[[], None]
+    settings: Settings, data: Path, parameters: Mapping[str, str], beat: Callable[[], None], *flags: str
 ) -> Iterator[PrivateServer]:
     """Start PostgreSQL on `data`. If it still runs when the block ends, stop it with an immediate shutdown."""
     vacate_tablespace_locations(Volume(data.parent), data)
     with TemporaryDirectory(prefix="replay-") as folder:
-        command = [program("postgres", major_of(data)), "-D", str(data), *command_line(settings)]
+        command = [program("postgres", major_of(data)), *flags, "-D", str(data), *command_line(settings)]
         for name, value in {**PRIVATE, "unix_socket_directories": folder, **parameters}.items():
             command += ["-c", f"{name}={value}"]
         with Path(folder, LOG).open("w") as output:

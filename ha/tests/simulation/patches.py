@@ -32,6 +32,7 @@ from ha.tests.simulation.scheduler import Violation
 
 INERT = """
 AlterSystem Backups Certificate Databases DerivedParameters History Hosts InstallationState Maintenance Names
+IndexRebuild close_stale_databases databases
 Parameters Reaper RoleSecrets TrialStart activate backup_problems begin_fresh_segment database_problems drop_unreached
 ensure_roles find_unreached finish_tablespace_moves icu_version identity_route keep_wal_level logical_slots
 partial_record read_table register_upstream registry render_config set_aside_data standby_floor

@@ -15,7 +15,7 @@ from ha.quorum.record import Epoch, Record, Term
 from ha.quorum.timeline import RejoinMethod
 from ha.quorum.vote import Facts
 from ha.tests.stand_ins import BOUND, FIVE, HISTORY
-from ha.upgrade.major_upgrade import MajorUpgrade
+from ha.upgrade.major_upgrade import REINDEX_WAIT_S, MajorUpgrade
 
 NEW = Epoch(32)
 UPGRADED = replace(
@@ -118,3 +118,23 @@ def test_a_read_replica_that_links_more_slowly_than_the_new_lineage_begins_keeps
         )
         assert lineage_when_following(settings.member_at(1), mine, record, way) == "old"
     assert lineage_when_following(reader, mine, record, RejoinMethod.CLONE) == "old"
+
+
+@pytest.mark.parametrize(("rebuild_s", "waited_s", "notes"), [(5, 5, 0), (900, REINDEX_WAIT_S, 1)])
+def test_clients_wait_for_the_indexes_but_not_for_long(world, rebuild_s, waited_s, notes):
+    began, held = world.now, []
+
+    class Rebuild:
+        problems = ("the database shop is closed",)
+        is_finished = property(lambda _: world.now >= began + rebuild_s)
+
+        def start(self):
+            held.append(upgrade.holds_clients)
+
+    world.control.run_as_primary()
+    world.instance.index_rebuild = Rebuild()
+    upgrade = MajorUpgrade(world.instance)
+    upgrade.progress, upgrade._deadline, upgrade.holds_clients = {"steps": []}, world.now + 300, True
+    assert len(upgrade._await_indexes()) == notes
+    assert world.now - began == pytest.approx(waited_s, abs=1)
+    assert (set(held), upgrade.holds_clients) == ({True}, False)

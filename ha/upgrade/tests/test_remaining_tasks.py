@@ -4,8 +4,7 @@ import pytest
 
 from e2e.clients.page import sections
 from e2e.support.documented import ROOT
-from ha.upgrade.checks import query_catalog
-from ha.upgrade.remaining_tasks import ICU_INDEXES, icu_version, tasks_after_upgrade, text_tasks
+from ha.upgrade.remaining_tasks import stale_indexes, text_tasks
 
 pytestmark = pytest.mark.full
 
@@ -37,26 +36,30 @@ def _databases(server):
         server.run(SCHEMA, database)
 
 
+def names(server, database, warned=None, *, has_new_icu=False):
+    found = stale_indexes(server, database, warned or {}, has_new_icu=has_new_icu)
+    return {index.name.removeprefix("public.") for index in found}
+
+
 def test_only_what_depends_on_text_rules_outside_libc_is_listed(server):
     tasks = [task.removeprefix("in the database icu: ") for task in text_tasks(server, {})]
     assert tasks == [
-        *(f"REINDEX INDEX CONCURRENTLY public.{name}" for name in ("search", "trigram", "wrapped")),
-        "REINDEX INDEX public.once",
         f"as the role postgres: {RECOMPUTE}",
         "recompute the tsvector column filled of public.w",
         "REFRESH MATERIALIZED VIEW public.m",
     ]
-    for statement in (*tasks[:4], RECOMPUTE, tasks[-1]):
+    assert (names(server, "icu"), names(server, "libc")) == ({"search", "trigram", "wrapped", "once"}, set())
+    for statement in (RECOMPUTE, tasks[-1]):
         server.run(statement, "icu")
 
 
 def test_each_relation_that_pg_upgrade_warns_about_gets_a_task(server):
     [oids] = server.run("SELECT 'plain'::regclass::oid, 'm'::regclass::oid, 'w'::regclass::oid", "libc")
     assert [task for task in text_tasks(server, {"libc": oids}) if "libc" in task] == [
-        "in the database libc: REINDEX INDEX CONCURRENTLY public.plain",
         "in the database libc: REFRESH MATERIALIZED VIEW public.m",
         "in the database libc: check that the rows of public.w still satisfy its constraints and partition bounds",
     ]
+    assert names(server, "libc", {"libc": oids}) == {"plain"}
 
 
 SORTED = """
@@ -95,11 +98,9 @@ BY_RANGES = {"words", "many_words", "bounds", "blocks"}
 )
 def test_another_icu_needs_the_indexes_that_sort_text_inside_other_types(server, database, indexes):
     server.run(SORTED, database)
-    prefix = f"in the database {database}: REINDEX INDEX CONCURRENTLY public.by_"
-    tasks = tasks_after_upgrade(server, "an older version")
-    assert {task.removeprefix(prefix) for task in tasks if task.startswith(prefix)} == indexes
-    assert not [task for task in tasks if "public." not in task]
-    assert tasks_after_upgrade(server, icu_version(server)) == []
+    found = names(server, database, has_new_icu=True)
+    assert {name.removeprefix("by_") for name in found if name.startswith("by_")} == indexes
+    assert not [name for name in names(server, database) if name.startswith("by_")]
 
 
 BOOKINGS = "CREATE TABLE s (during tstzrange, CONSTRAINT by_time EXCLUDE USING gist (during WITH &&));"
@@ -120,8 +121,8 @@ def test_the_collation_runbook_rebuilds_at_least_the_same_indexes(server, databa
     try:
         server.run(schema, database)
         query = script.removeprefix("\\connect shop").replace("\\gexec", "")
-        rebuilt = {statement for (statement,) in server.run(query, database)}
-        needed = {statement for (statement,) in query_catalog(server, database, ICU_INDEXES)}
+        rebuilt = {statement.rpartition("public.")[2] for (statement,) in server.run(query, database)}
+        needed = names(server, database, has_new_icu=True)
     finally:
         server.run(f"DROP DATABASE {database}")
     assert rebuilt >= needed
