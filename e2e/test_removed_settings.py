@@ -30,7 +30,11 @@ BEFORE = (
     *(f"roles.shop.namespaces={WEB},{API}", "roles.shop.secret_name=second"),
     *("pgpool.extra_service=extra", "network.policies=all", "postgres.readers=1"),
     *("site.name=east", "site.first=east"),
-    *("move.from=host=source user=postgres", "move.secret=source", "move.databases={stock: stock}"),
+    *(
+        "move.from=host=source user=postgres sslmode=prefer",
+        "move.secret=source",
+        "move.databases={stock: stock}",
+    ),
     *("move.service_selector={app: source}", "move.keep_service=true"),
 )
 AFTER = (f"roles.shop.namespaces={API}", "network.policies=none")

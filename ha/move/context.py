@@ -10,6 +10,7 @@ from typing import Any
 
 import psycopg2
 
+from ha.base.atomic_file import put
 from ha.base.settings import Settings, SettingsError
 from ha.databases.declared import Declared
 from ha.move import catalog
@@ -181,7 +182,17 @@ class Context:
             state.name, move["user"], self.platform.source_password(), move["port"], move["sslmode"]
         )
         probe_role = state.probe_role or move.get("probe_role", "")
+        login = replace(login, require_auth=move.get("require_auth"), ca_file=self._ca_file())
         return replace(login, address=state.address, probe_role=probe_role)
+
+    def _ca_file(self) -> str | None:
+        """Return the file with `move.ca`, which libpq reads for the agent, its programs and the subscriptions."""
+        if not (certificates := self.config.get("ca")):
+            return None
+        file = self.settings.run / "move-ca.crt"
+        if not file.exists() or file.read_text() != certificates:
+            put(file, certificates)
+        return str(file)
 
     @property
     def domain(self) -> str:

@@ -82,6 +82,8 @@ class Source:
     timeline: str = ""
     reader_password: str = field(default="", repr=False)
     probe_role: str = ""
+    require_auth: str | None = None
+    ca_file: str | None = None
 
     @property
     def reader_login(self) -> tuple[str, str]:
@@ -100,6 +102,8 @@ class Source:
             user=user,
             dbname=database,
             sslmode=self.sslmode,
+            sslrootcert=self.ca_file,
+            require_auth=self.require_auth,
             application_name=self.name,
             connect_timeout=LOGIN_S,
             keepalives_idle=10,

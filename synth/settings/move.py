@@ -30,12 +30,22 @@ CHART_HOST = re.compile(
     r"(?:[^.]+-postgresql-\d+\.)?(?P<prefix>[^.]+)-postgresql(?:-headless)?(?P<domain>\..*|)"
 )
 """A Service of the PostgreSQL pods of Bitnami's chart, or one pod behind it."""
+METHOD = "(scram-sha-256|md5|password|none)"
 KEYWORDS = {
     "host": (re.compile(rf"{HOST}(,{HOST})*"), "host names or IP addresses, separated by commas"),
     "port": (re.compile(r"[1-9][0-9]{0,4}"), "one port number"),
     "user": (re.compile(r"[A-Za-z0-9_][-A-Za-z0-9_.@]{0,62}"), "a role's name, without quotes"),
-    "sslmode": (re.compile(r"disable|prefer|require"), "disable, prefer or require"),
+    "sslmode": (
+        re.compile(r"disable|prefer|require|verify-ca|verify-full"),
+        "verify-full, verify-ca, require, prefer or disable",
+    ),
+    "require_auth": (
+        re.compile(rf"{METHOD}(,{METHOD})*"),
+        "some of scram-sha-256, md5, password and none, separated by commas",
+    ),
 }
+DEFAULTS = {"port": "5432", "sslmode": "verify-full", "require_auth": "scram-sha-256"}
+CERTIFICATES = re.compile(r"(-----BEGIN CERTIFICATE-----\s[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----\s*)+")
 SourceDatabase = Annotated[
     str,
     Text(
@@ -59,9 +69,11 @@ class Move:
     """Migration from another PostgreSQL server with almost no downtime; see docs/how-to/move.md."""
 
     source: Annotated[str, Strict(), Field(alias="from")] = ""
-    """The source as a connection string with `host` and `user`, and optionally `port` and `sslmode`.
-    Setting it starts the move.
+    """The source as a connection string with `host` and `user`, and optionally `port`, `sslmode` (default
+    `verify-full`) and `require_auth` (default `scram-sha-256`). Setting it starts the move.
     """
+    ca: Annotated[str, Strict()] = ""
+    """The certificates of the source's CA, as PEM text. `verify-full` and `verify-ca` need them."""
     secret: Annotated[str, name("a Secret", optional=True)] = ""
     """Name of the Secret with that user's password."""
     secret_key: Annotated[str, Text(re.compile(r"[-._a-zA-Z0-9]{1,253}"), "a key of a Secret")] = "password"
@@ -100,13 +112,14 @@ class Move:
                 self.secret or self.databases or self.service_selector or self.create_owner or self.switch
             )
             require(
-                not (is_used or self.probe_role or self.pause or self.keep_service),
+                not (is_used or self.ca or self.probe_role or self.pause or self.keep_service),
                 "from",
                 f"is missing; write for example {EXAMPLE}",
             )
             return
         self._keywords()
         require(bool(self.secret), "secret", "is missing; name the Secret with the source's password")
+        self._check_ca()
         are_ours = self.service_selector.get("app.kubernetes.io/part-of", "").endswith("kube-flask")
         require(
             not are_ours,
@@ -116,24 +129,40 @@ class Move:
         is_unique = len(set(self.databases.values())) == len(self.databases)
         require(is_unique, "databases", "names one database of the source twice; remove one")
 
+    def _check_ca(self) -> None:
+        """No message repeats the text, which could have a private key."""
+        verifies = self._keywords()["sslmode"].startswith("verify-")
+        require(
+            bool(self.ca) or not verifies,
+            "ca",
+            "is missing; paste the certificate of the source's CA. To send the passwords to a source that is not"
+            " verified, add sslmode=require to move.from, or sslmode=prefer if it has no TLS",
+        )
+        why = "is not used with this sslmode; remove it, or remove sslmode from move.from"
+        require(verifies or not self.ca, "ca", why)
+        why = (
+            "must have only certificates, each from -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----"
+        )
+        require(not self.ca or bool(CERTIFICATES.fullmatch(self.ca.strip())), "ca", why)
+
     def _keywords(self) -> dict[str, str]:
         """Parse `from`. No message repeats a value, which could be a password."""
         found = {key: value for key, _, value in (word.partition("=") for word in self.source.split())}
         require("password" not in found, "from", "contains a password; put it into the Secret `move.secret`")
         require("dbname" not in found, "from", "contains dbname; name the databases in move.databases")
-        why = f"must have host and user, and may have port and sslmode, as in {EXAMPLE}"
+        why = f"must have host and user, and may have port, sslmode and require_auth, as in {EXAMPLE}"
         require({"host", "user"} <= found.keys() <= KEYWORDS.keys(), "from", why)
         for key, value in found.items():
             pattern, meaning = KEYWORDS[key]
             is_valid = bool(pattern.fullmatch(value)) and (key != "port" or int(value) < 1 << 16)
             require(is_valid, "from", f"has an invalid {key}; write {meaning}")
-        return found
+        return DEFAULTS | found
 
     def moving(self, declared: Iterable[str]) -> dict[str, str]:
         """Return the name on the source of each database that moves."""
         return self.databases or {one: one for one in declared}
 
-    def check(self, declared: Collection[str], logins: Iterable[Login], tls_mode: str) -> None:
+    def check(self, declared: Collection[str], logins: Iterable[Login]) -> None:
         """Raise SettingsError if the move conflicts with the other settings."""
         if not self.source:
             return
@@ -141,10 +170,6 @@ class Move:
         require(bool(moving), "move.from", "has nothing to move; declare the databases in `databases`")
         for one in moving:
             require(one in declared, f"move.databases.{one}", "is not listed in `databases`; add it there")
-        why = "needs tls.mode: prefer until it is removed; PgBouncer would verify the source with kube-flask's CA"
-        require(tls_mode != "require", "move.from", why)
-        why = "has sslmode=require, but with tls.mode: disable PgBouncer would not encrypt; set tls.mode: prefer"
-        require((self._keywords().get("sslmode"), tls_mode) != ("require", "disable"), "move.from", why)
         logins = list(logins)
         probing = [one for one in logins if one.name == self.probe_role and moving.keys() & one.databases]
         why = "must be a declared role that can log in to a database that moves, or the user in move.from"
@@ -204,10 +229,14 @@ class Move:
         found = self._keywords()
         source = {
             "hosts": found["host"].split(","),
-            "port": int(found.get("port", 5432)),
+            "port": int(found["port"]),
             "user": found["user"],
         }
-        more: dict[str, Any] = {"sslmode": found.get("sslmode", "prefer"), "secret": self.secret}
+        more: dict[str, Any] = {key: found[key] for key in ("sslmode", "require_auth")} | {
+            "secret": self.secret
+        }
+        if self.ca:
+            more["ca"] = self.ca
         if self.secret_key != Move.secret_key:
             more["secret_key"] = self.secret_key
         if self.probe_role:

@@ -15,7 +15,7 @@ EVERY_WORKLOAD = (
     "postgres.readers=1",
     "monitoring.exporter=true",
     "databases.shop=",
-    "move.from=host=old.web user=postgres",
+    "move.from=host=old.web user=postgres sslmode=prefer",
     "move.secret=old",
     "move.service_selector.app=old",
     "pgpool.extra_service=old-pgpool",

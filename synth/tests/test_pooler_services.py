@@ -51,7 +51,7 @@ def test_the_extra_service_replaces_no_other():
         sets = [
             "databases.shop=",
             f"pgpool.extra_service={name}",
-            f"move.from=host={host} user=postgres",
+            f"move.from=host={host} user=postgres sslmode=prefer",
             "move.secret=old",
         ]
         check_extra_service(load(sets=sets))
