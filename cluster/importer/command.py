@@ -19,6 +19,7 @@ from cluster.importer.draft import Draft
 from cluster.importer.files import chart_folder, release_in
 from cluster.importer.migration_folder import folder_of, printed, refuse_foreign, write_folder
 from cluster.importer.old_chart import LocalChart, read_chart
+from cluster.importer.pg_hba import lost_restrictions
 from cluster.importer.release import CHART, Release
 from cluster.importer.report import report
 from cluster.importer.translate import translate
@@ -89,6 +90,11 @@ def parser(program: str) -> argparse.ArgumentParser:
         "--gitops",
         action="store_true",
         help="Argo CD or Flux delivers your parent chart; implied by an Application or a HelmRelease",
+    )
+    add(
+        "--drop-pg-hba-conditions",
+        action="store_true",
+        help="go on although the settings admit logins that the release's pg_hba.conf or pool_hba.conf refuses",
     )
     add("--all", action="store_true", help="also list the values that need no setting")
     add("--context", metavar="NAME", help="the kubeconfig context; needed if there are several")
@@ -180,6 +186,13 @@ def _delivery(args: argparse.Namespace, settings: Path) -> Delivery:
     folder, path = folder_of(settings), args.chart or chart_folder(args.files)
     local = read_chart(path, folder) if path else None
     draft = translate(_release(args, local), args.way)
+    if (lost := lost_restrictions(draft)) and not args.drop_pg_hba_conditions:
+        raise UsageError(
+            "the settings would admit logins that the release refuses:"
+            + "".join(f"\n  {one}" for one in lost)
+            + "\nRun import again with --drop-pg-hba-conditions. Then restrict addresses with network.clients or "
+            "pgpool.source_ranges, TLS with tls.mode, and roles with postgres.pg_hba"
+        )
     if args.registry:
         draft.set("images.registry", args.registry)
     git = repository() if draft.release.declared else None

@@ -8,6 +8,7 @@ from typing import Any
 
 from cluster.importer.databases import SUPERUSER, application_role, custom_users
 from cluster.importer.draft import Draft
+from cluster.importer.pg_hba import source_methods
 from cluster.importer.release import EXISTING_SECRET
 from cluster.importer.values import at, is_on, text
 from cluster.importer.way import OLDEST_ONLINE, PAUSE
@@ -100,9 +101,10 @@ def _move(draft: Draft, databases: Mapping[str, str]) -> None:
     host = f"{release.named('postgresql')}-headless.{draft.value('namespace')}.svc.{release.text('clusterDomain')}"
     key, port = draft.number("postgresql.containerPort", "postgresql.containerPorts.postgresql")
     words = [f"host={host}", *([f"port={port}"] if port != 5432 else []), f"user={release.superuser[0]}"]
-    draft.set(
-        "move.from", " ".join(words), *names, *([key] if port != 5432 else []), why="the chart's instances"
-    )
+    # With sslmode=require, the relay would also refuse the application's sessions that have no TLS.
+    words += ["sslmode=prefer", f"require_auth={source_methods(draft)}"]
+    why = "the chart's instances, which are not verified; see docs/how-to/move.md#security"
+    draft.set("move.from", " ".join(words), *names, *([key] if port != 5432 else []), why=why)
     draft.set("move.secret", release.secret)
     draft.set("move.secret_key", release.superuser[1])
     draft.set("move.service_selector", release.pgpool_labels)

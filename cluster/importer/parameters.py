@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 
 from cluster.importer.draft import Draft, may_be_secret
+from cluster.importer.pg_hba import translate_rules
 from cluster.importer.values import at, child, items, mapping, text
 from synth.settings import parameters, versions
 from synth.settings.parameter_values import known
@@ -59,11 +60,6 @@ DERIVED = (
     "wal_keep_segments",
     "ssl",
 )
-ANYWHERE, LOOPBACK = ("all", "0.0.0.0/0", "::/0", "::0/0"), ("127.0.0.1/32", "::1/128", "localhost")
-PASSWORD_METHODS = ("md5", "password", "scram-sha-256")
-RESTRICT = (
-    "use postgres.pg_hba, tls.mode or network.clients, since PostgreSQL sees only the poolers' addresses"
-)
 
 
 def translate_configuration(draft: Draft) -> None:
@@ -76,7 +72,7 @@ def translate_configuration(draft: Draft) -> None:
         found[name] = key, value
     for name, (key, value) in found.items():
         _translate(draft, key, name, value)
-    _rules(draft)
+    translate_rules(draft)
 
 
 def _file(draft: Draft, name: str) -> Iterator[tuple[str, str, str]]:
@@ -151,24 +147,3 @@ def _libraries(draft: Draft, key: str, value: str) -> None:
 def _needs_package(library: str) -> str:
     package = PACKAGES.get(library, "its package").format(versions.DEFAULT)
     return f"add {package} to postgres.packages, preload it, and build the images with `kube-flask images`"
-
-
-def _rules(draft: Draft) -> None:
-    """Judge pg_hba.conf. It is not copied: it replaces the whole file, and `postgres.pg_hba` adds rules."""
-    key, content = draft.take("postgresql.pgHbaConfiguration")
-    for number, line in enumerate(text(content).splitlines(), 1):
-        if not (fields := line.partition("#")[0].split()):
-            continue
-        kind, database, user, address, method = [*fields, "", "", "", ""][:5]
-        if kind == "local" or address in LOOPBACK or {"repmgr", "replication"} & {database, user}:
-            draft.remark(
-                key, "unnecessary", "kube-flask writes the rules for local logins and for replication"
-            )
-        elif method not in (*PASSWORD_METHODS, "reject"):
-            draft.remark(key, "unsupported", f"line {number}: every login here needs a password")
-        elif kind == "host" and address in ANYWHERE and method != "reject":
-            draft.remark(
-                key, "unnecessary", "a role may log in to its databases from anywhere, with its password"
-            )
-        else:
-            draft.remark(key, "unsupported", f"line {number} restricts logins; {RESTRICT}")

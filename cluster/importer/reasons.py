@@ -27,7 +27,7 @@ UNSUPPORTED = {
     rf"{POD}(sidecars|(i|extraI)nitContainers|extraVolume(s|Mounts)|hostAliases|schedulerName)": PATCH,
     rf"{POD}(podAffinityPreset|affinity\.podAffinity)": PATCH,
     rf"{POD}(command|args|lifecycleHooks|host(Network|IPC))|diagnosticMode": "the agents start and stop the servers",
-    r"pgpool\.(configuration(CM)?|poolHbaConfiguration|clientIdleLimit)": (
+    r"pgpool\.(configuration(CM)?|clientIdleLimit)": (
         "the agent writes pgpool's configuration; see the settings under `pgpool`"
     ),
     rf"{POD}tls\.certificatesSecret": "a certificate must name kube-flask's hosts; see docs/how-to/tls.md",
