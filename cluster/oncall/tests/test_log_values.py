@@ -1,5 +1,6 @@
 """A real server's log loses every value of a user, and keeps what a bug report needs."""
 
+import subprocess
 from contextlib import closing, suppress
 from io import StringIO
 
@@ -7,7 +8,8 @@ import psycopg2
 import pytest
 
 from cluster.oncall.log_values import without_users_values
-from ha.tests.local_postgres import local_postgres
+from ha.tests.image_programs import image_program
+from ha.tests.local_postgres import await_session, free_port, local_postgres
 
 VALUES = ("Alice", "4111111111111111")
 STATEMENTS = (
@@ -21,15 +23,30 @@ STATEMENTS = (
     "DO $$BEGIN RAISE 'no credit for Alice' USING HINT = 'call Alice'; END$$",
     "DO $$BEGIN RAISE WARNING 'Alice is late'; END$$",
     "DO $$BEGIN EXECUTE 'Alice'; END$$",
+    "SELECT 1 / 0, 'x\rAlice'",
+    "PREPARE slow AS SELECT 'Alice'; EXECUTE slow",
 )
+
+
+def login(port):
+    return {"host": "127.0.0.1", "port": port, "user": "shop", "password": "pw", "dbname": "postgres"}
 
 
 @pytest.mark.parametrize("prefix", ["%m [%p] %q%u@%d %a ", "%t "], ids=["default", "own"])
 def test_no_value_is_left_in_a_real_log(new_database, prefix):
-    with local_postgres(new_database, f"log_line_prefix={prefix}") as server:
+    slow = (
+        "log_min_duration_statement=0",
+        "shared_preload_libraries=auto_explain",
+        "auto_explain.log_min_duration=0",
+    )
+    with local_postgres(new_database, f"log_line_prefix={prefix}", *slow) as server:
         server.query("CREATE ROLE shop LOGIN PASSWORD 'pw'")
         with pytest.raises(psycopg2.OperationalError):
             server.log_in("shop", "pw", "missing")
+        with pytest.raises(psycopg2.OperationalError):
+            psycopg2.connect(**login(server.port), options="-c work_mem=Alice")
+        server.query("ALTER SYSTEM SET search_path = 'Alice'")
+        server.query("SELECT pg_reload_conf()")
         with closing(server.log_in("shop", "pw", "postgres")) as session:
             session.autocommit = True
             for statement in STATEMENTS:
@@ -50,6 +67,38 @@ def test_no_value_is_left_in_a_real_log(new_database, prefix):
         assert kept in shared
 
 
+@pytest.mark.full
+def test_no_value_is_left_in_pgbouncers_log(new_database):
+    program, port = image_program("pgpool", "pgbouncer"), free_port()
+    with local_postgres(new_database) as server:
+        server.query("CREATE ROLE shop LOGIN PASSWORD 'pw'")
+        users, settings, file = (server.folder / name for name in ("users", "pgbouncer.ini", "pooler.log"))
+        users.write_text('"shop" "pw"')
+        settings.write_text(
+            f"[databases]\npostgres = host=127.0.0.1 port={server.port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n"
+            f"listen_port = {port}\nunix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {users}\n"
+        )
+        with (
+            file.open("w") as output,
+            subprocess.Popen([program, settings], user=settings.parent.owner(), stderr=output) as pooler,
+        ):
+            try:
+                await_session(lambda: psycopg2.connect(**login(port))).close()
+                for options in ("-c app.customer=Alice", "-c timezone=Alice"):
+                    with (
+                        pytest.raises(psycopg2.Error),
+                        closing(psycopg2.connect(**login(port), options=options)) as one,
+                    ):
+                        one.cursor().execute("SELECT 1")
+            finally:
+                pooler.kill()
+        log = file.read_text()
+    shared = without_users_values(log)
+    print(log)
+    assert ("Alice" in log, "Alice" in shared) == (True, False), shared
+    assert "closing because: unsupported startup parameter" in shared
+
+
 @pytest.mark.parametrize(
     ("log", "shared"),
     [
@@ -63,8 +112,18 @@ def test_no_value_is_left_in_a_real_log(new_database, prefix):
             'pid 9: LOG:  Error from backend: statement: "Alice"',
             "pid 9: LOG:  Error from backend: statement: [left out]",
         ),
+        ("[7] LOG:  duration: 1 ms  execute S_1: SELECT 'Alice'", "[7] LOG:  duration: [left out]"),
+        ("[8] LOG:  cron job 1 starting: CALL bill('Alice')", "[8] LOG:  cron job 1 starting: [left out]"),
+        (
+            'pid 9: LOG:  Unable to parse the query: "Alice"',
+            "pid 9: LOG:  Unable to parse the query: [left out]",
+        ),
+        (
+            "12:00:00 INFO ha.statistics ANALYZE failed: no credit DETAIL: Key (holder)=(Alice)",
+            "12:00:00 INFO ha.statistics ANALYZE failed: no credit DETAIL: [left out]",
+        ),
     ],
-    ids=["cut", "slow", "crash", "pgpool"],
+    ids=["cut", "slow", "crash", "pgpool", "prepared", "pg_cron", "pgpool's parser", "agent"],
 )
 def test_other_sources_of_values(log, shared):
     assert without_users_values(log) == shared
