@@ -14,7 +14,11 @@ DATABASES = {"databases": {"blog": {}, "shop": {}}}
 
 def test_a_role_and_its_twin_connect_only_to_the_databases_of_its_access():
     roles = {"report": {"access": {"shop": "read"}}, "two": {"twin_of": "report"}}
-    move = {"from": "host=old.example.org user=admin", "secret": "old", "databases": {"shop": "store"}}
+    move = {
+        "from": "host=old.example.org user=admin sslmode=prefer",
+        "secret": "old",
+        "databases": {"shop": "store"},
+    }
     declared = Declared.parse(agent_config.data(from_mapping(DATABASES | {"roles": roles, "move": move})))
     report, twin = declared.roles["report"], declared.roles["two"]
     assert (report.access, twin.access, declared.moving) == ({"shop": "read"}, {}, ("shop",))

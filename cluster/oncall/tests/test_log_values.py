@@ -94,7 +94,6 @@ def test_no_value_is_left_in_pgbouncers_log(new_database):
                 pooler.kill()
         log = file.read_text()
     shared = without_users_values(log)
-    print(log)
     assert ("Alice" in log, "Alice" in shared) == (True, False), shared
     assert "closing because: unsupported startup parameter" in shared
 

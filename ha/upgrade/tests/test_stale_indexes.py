@@ -38,7 +38,7 @@ CREATE TABLE all_words PARTITION OF words FOR VALUES WITH (MODULUS 1, REMAINDER 
 INSERT INTO words VALUES ('ΟΔΟΣ'), ('İSTANBUL'), (U&'\0264a');
 CREATE INDEX ON words USING gin (to_tsvector('simple', word));
 CREATE INDEX "trigrams 100%" ON all_words USING gin (word gin_trgm_ops);
-CREATE INDEX sorted ON all_words (word COLLATE "en-x-icu");
+CREATE INDEX sorted ON all_words (word COLLATE "en-x-icu") WHERE word <> '';
 """
 UPPER = """
 CREATE FUNCTION shout(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS
@@ -143,9 +143,8 @@ def close(upgraded, settings, monkeypatch):
 
 def found(postgres):
     """Return the number of rows of each search, through an index if there is a valid one."""
-    query = (
-        "SET enable_seqscan = off; SET pg_trgm.similarity_threshold = 1; SELECT count(*) FROM words WHERE {}"
-    )
+    plans = "SET enable_seqscan = off; SET enable_indexscan = off; SET pg_trgm.similarity_threshold = 1; "
+    query = plans + "SELECT count(*) FROM words WHERE {}"
     return [postgres.query(query.format(search), database)[0][0] for database, search in SEARCHES]
 
 
