@@ -80,5 +80,5 @@ def close_stale_databases(
 def _close(server: Server, database: str, indexes: list[int]) -> None:
     [(limit,)] = server.query(LIMIT, dbname=database)
     with closing(server.connect(database)) as session, session.cursor() as cursor:
-        values = {"indexes": Literal(indexes), "limit": Literal(str(limit))}
-        cursor.execute(CLOSE.format(database=Identifier(database), **values))
+        name, saved = Identifier(database), Literal(str(limit))
+        cursor.execute(CLOSE.format(database=name, indexes=Literal(indexes), limit=saved))
