@@ -1,6 +1,7 @@
 """The readiness check of `kube-flask up`, on kind and on GKE: a todo can be written and read back."""
 
 import shlex
+from collections.abc import Callable
 
 import requests
 
@@ -22,12 +23,13 @@ def installation(settings: Settings) -> Installation:
     return Installation(settings.kubectl, settings.namespace, settings.context, name)
 
 
-def wait(shell: Shell, settings: Settings, url: str | None = None) -> str:
+def wait(shell: Shell, settings: Settings, check: Callable[[], str | None] | None = None, route: str = "") -> str:
     """Wait until the pods are rolled out, and the todo application works if it is enabled. Raises StepFailed.
 
-    `url` defaults to `settings.url`.
+    `check` replaces the round trip at `settings.url`, and `route` says how it reaches the application.
     """
-    url, has_todo = url or settings.url, manifests.has_todo(manifests.folder(settings))
+    check, route = check or (lambda: round_trip(settings.url)), route or f"at {settings.url}"
+    has_todo = manifests.has_todo(manifests.folder(settings))
     deployed = installation(settings)
     kubectl = deployed.kubectl(shell, log_output=False)
     workloads = [f"statefulset/{deployed.named('postgres')}", f"deployment/{deployed.named('pgpool')}"]
@@ -37,7 +39,7 @@ def wait(shell: Shell, settings: Settings, url: str | None = None) -> str:
         # The rollouts come first, or an old pod could answer in place of a new one.
         if rollouts := unfinished(kubectl.get(*workloads)["items"]):
             return rollouts
-        return f"the todo application ({error})" if has_todo and (error := round_trip(url)) else ""
+        return f"the todo application ({error})" if has_todo and (error := check()) else ""
 
     try:
         wait_until(
@@ -46,7 +48,7 @@ def wait(shell: Shell, settings: Settings, url: str | None = None) -> str:
     except StepFailed:
         _log_diagnostics(deployed.kubectl(shell, log_output=True))
         raise
-    return f"a todo was written and read back at {url}" if has_todo else "the database is ready"
+    return f"a todo was written and read back {route}" if has_todo else "the database is ready"
 
 
 def round_trip(url: str) -> str | None:

@@ -46,9 +46,6 @@ storage:
 # its pooler pod fails. `replicas` is the number of nodes. This needs Kubernetes 1.34 and a Service proxy that honours
 # PreferSameNode, such as kube-proxy.
 # pgpool: {{node_local: true, replicas: 3}}
-
-# The demo application has no login.
-todo: {{enabled: false}}
 """
 CDK8S = """\
 # `cdk8s synth` reads my.yaml and writes the manifests to dist/, as `kube-flask synth` does.

@@ -2,14 +2,14 @@
 
 import argparse
 import os
+import shlex
 import sys
-import webbrowser
 from dataclasses import replace
 from pathlib import Path
 
 from rich.console import Console
 
-from cluster.gke import plan, removal, status, tool, waiting
+from cluster.gke import application, plan, removal, status, tool, waiting
 from cluster.gke.facts import Facts
 from cluster.gke.run import UP, Run
 from cluster.gke.settings import GkeSettings
@@ -25,8 +25,7 @@ STEP_NAMES = tuple(outline.name for outline in UP)
 AFTER = {
     "tools": lambda shell, settings: tool.found(),
     "credentials": waiting.check_version,
-    "balancer": waiting.wait_for_load_balancer,
-    "todo": waiting.wait_for_application,
+    "todo": application.wait,
 }
 """Maps a step of `up` to the check or wait that follows its commands."""
 
@@ -56,7 +55,6 @@ def add_up_options(parser: argparse.ArgumentParser) -> None:
         "--channel", choices=CHANNELS, help=f"release channel (default: {GkeSettings.channel})"
     )
     _add_switch(group, "--private-nodes", "create nodes without public IP addresses")
-    _add_switch(group, "--no-browser", "do not open the application in a browser")
 
 
 def add_down_options(parser: argparse.ArgumentParser) -> None:
@@ -142,14 +140,12 @@ def _up(args: argparse.Namespace, settings: GkeSettings, console: Console) -> in
     if not run_steps(steps, settings.logs, console):
         return 1
     if settings.until is None:
-        url = waiting.wait_for_load_balancer(Shell(settings.logs / "next-steps.log"), settings)
-        console.print(f"\n[bold green]open {url}[/]\n", soft_wrap=True)
         console.out(
+            "",
+            f"{shlex.join(application.port_forward(settings))}   # serves the application at {application.URL}",
             f"export KUBECONFIG={settings.kubeconfig}   # context {settings.context}",
             typed(f"{settings.command_line('status')}   # shows the cluster's health"),
             typed(f"{settings.command_line('down')}   # deletes the cluster; it costs money until then"),
             sep="\n",
         )
-        if console.is_terminal and not args.no_browser:
-            webbrowser.open(url)
     return 0

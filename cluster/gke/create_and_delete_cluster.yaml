@@ -73,13 +73,12 @@ up:
 - name: synth
   title: manifests
   run:
-  - manifests: "{python} -m synth --preset gke {it} --out {manifests}"
+  - manifests: "{python} -m synth --preset gke --set todo.enabled=true {it} --out {manifests}"
 - name: apply
   title: kubectl apply
   run:
   - always: "{kubectl} apply --server-side --force-conflicts --filename {manifests}"
-- {name: balancer, title: load balancer, note: waits until `kubectl get service todo` shows an address}
-- {name: todo, title: readiness check, note: "writes a todo through that address, reads it back and deletes it"}
+- {name: todo, title: readiness check, note: "writes a todo through `kubectl port-forward`, reads it back and deletes it"}
 - name: disks
   title: disk labels
   ask: [volumes, disks]
@@ -96,7 +95,7 @@ down inside:
 - name: balancer
   title: load balancer
   run:
-  # Delete the Service while the cluster's controller still exists to release the load balancer.
+  # If the Service was given a load balancer, only the cluster's controller can release that.
   - always: "{kubectl} delete service todo --namespace={s.namespace} --ignore-not-found --timeout=240s"
 - name: keep
   title: retain the disks

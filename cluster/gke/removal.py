@@ -19,7 +19,7 @@ def deleted_resources(s: GkeSettings, f: Facts, delete_disks: bool) -> list[str]
     """List the resources that will be deleted, for the confirmation prompt."""
     status = f.cluster.status if f.cluster else ""
     lines = {
-        f"{s.description} ({status}), its nodes and its load balancer": f.cluster and f.cluster.ours,
+        f"{s.description} ({status}) and its nodes": f.cluster and f.cluster.ours,
         f"the repository {s.registry} with its images": f.repository,
         f"the service account {s.node_account}": f.node_account,
     }

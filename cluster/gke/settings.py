@@ -44,7 +44,6 @@ class GkeSettings(Settings):
     """Boot disk size. Balanced disks count towards the SSD quota, which is 250 GB per region in a new project."""
     ready_timeout_s: int = 900
     """Long enough to create and attach the disks, and to roll out pgpool at 35 s per pod."""
-    balancer_timeout_s: int = 600
 
     def __post_init__(self) -> None:
         """Raise ValueError for the first invalid option, with a hint at a valid value."""

@@ -2,13 +2,12 @@
 
 from rich.console import Console
 
-from cluster import up_readiness
-from cluster.gke import plan, removal, waiting
+from cluster.gke import application, plan, removal
 from cluster.gke.facts import Facts
 from cluster.gke.run import Run
 from cluster.gke.settings import GkeSettings
 from cluster.kind.status import ha_status, pod_table
-from cluster.shell import Shell, StepFailed
+from cluster.shell import Shell
 from kube_flask.typed import typed
 
 
@@ -33,22 +32,17 @@ def show(s: GkeSettings, console: Console) -> int:
     """Print the status, and return 0 if the application works, else 1. Raises StepFailed."""
     shell, run = Shell(s.logs / "status.log"), Run(s, plan.to_create)
     run.query_once(shell, *removal.QUERIES)
-    pods, problem, url = _check_application(shell, s, run.facts)
-    summary = f"application: {problem or f'a todo was written and read back at {url}'}"
+    pods, problem = _check_application(shell, s, run.facts)
+    summary = f"application: {problem or f'a todo was written and read back {application.ROUTE}'}"
     console.out(*lines(s, run.facts), *pods, typed(summary), sep="\n")
     return 1 if problem else 0
 
 
-def _check_application(shell: Shell, s: GkeSettings, f: Facts) -> tuple[list[str], str, str | None]:
-    """Return the pod and `ha status` tables, the application's error (empty if it works), and its URL."""
+def _check_application(shell: Shell, s: GkeSettings, f: Facts) -> tuple[list[str], str]:
+    """Return the pod and `ha status` tables, and the application's error, which is empty if it works."""
     if not plan.is_reachable(f):
-        return [], "no running cluster that `up` created", None
+        return [], "no running cluster that `up` created"
     if not s.kubeconfig.exists():
-        return [], f"no kubeconfig on this machine; {s.command_line('up')} writes it", None
-    try:
-        url = waiting.application_url(shell, s)
-    except StepFailed as error:
-        return [], str(error), None
-    pods = pod_table(shell, s)
-    problem = up_readiness.round_trip(url) or "" if url else "its load balancer has no address"
-    return [pods, ha_status(shell, s)], problem, url
+        return [], f"no kubeconfig on this machine; {s.command_line('up')} writes it"
+    problem = application.round_trip(shell, s) or ""
+    return [pod_table(shell, s), ha_status(shell, s)], problem

@@ -1,17 +1,14 @@
-"""Waits for the load balancer and the application on GKE."""
+"""Checks the Kubernetes version of a GKE cluster."""
 
 import json
 import re
-import shlex
 from typing import Any
 
-from cluster import up_readiness
-from cluster.deploy.readiness import wait_until
 from cluster.gke.settings import GkeSettings
 from cluster.shell import Shell, StepFailed, as_step_failure
 
 OLDEST_KUBERNETES = "1.33.1-gke.1779000"
-"""The oldest GKE version that supports the load balancer class in the manifests.
+"""The oldest GKE version that supports the load balancer class of the preset `gke`.
 
 Source: docs.cloud.google.com, LoadBalancer Service parameters. The manifests in dist/ need Kubernetes 1.33.1 anyway.
 """
@@ -39,28 +36,3 @@ def check_version(shell: Shell, s: GkeSettings) -> str:
             s.command_line("down") + "; then up with --channel rapid",
         )
     return f"Kubernetes {version}, context {s.context}"
-
-
-def application_url(shell: Shell, s: GkeSettings) -> str | None:
-    """Return the application's URL, or None while its load balancer has no address. Raises StepFailed."""
-    service = _query(shell, s, "get", "service", "todo", f"--namespace={s.namespace}")
-    ingress = (service.get("status", {}).get("loadBalancer", {}).get("ingress") or [{}])[0]
-    host, port = ingress.get("ip") or ingress.get("hostname"), service["spec"]["ports"][0]["port"]
-    return f"http://{host}{'' if port == 80 else f':{port}'}" if host else None
-
-
-def wait_for_load_balancer(shell: Shell, s: GkeSettings) -> str:
-    """Wait until the load balancer has an address, and return its URL. Raises StepFailed."""
-    wait_until(
-        shell,
-        up_readiness.installation(s),
-        lambda: "" if application_url(shell, s) else "the load balancer's address",
-        s.balancer_timeout_s,
-        shlex.join([*s.namespaced_kubectl, "describe", "service", "todo"]),
-    )
-    return application_url(shell, s) or ""
-
-
-def wait_for_application(shell: Shell, s: GkeSettings) -> str:
-    """Wait until a todo can be written and read back, then delete that todo. Raises StepFailed."""
-    return up_readiness.wait(shell, s, wait_for_load_balancer(shell, s))

@@ -31,7 +31,7 @@ class TodoApp(PartsConstruct):
         if not settings.todo.enabled:
             raise UsageError(
                 "settings: todo.enabled is false, so the cluster has no database for TodoApp; "
-                "remove the setting or the TodoApp"
+                "set it to true, or remove the TodoApp"
             )
         super().__init__(scope, id, settings, PARTS)
         if isinstance(cluster, PostgresCluster):

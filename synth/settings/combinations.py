@@ -17,10 +17,10 @@ TIME_ZONES = ("postgres.parameters.timezone", "postgres.parameters.log_timezone"
 
 
 def without_unusable_preset_values(given: Mapping[str, SourcedValue]) -> dict[str, SourcedValue]:
-    """Drop a preset's load balancer class if the user chose a Service without a load balancer."""
+    """Drop a preset's load balancer class unless the Service has a load balancer."""
     found = dict(given)
     kind, of_class = given.get("todo.service_type"), given.get("todo.load_balancer_class")
-    if kind and of_class and kind.value != "LoadBalancer" and of_class.source.startswith(PRESET):
+    if of_class and of_class.source.startswith(PRESET) and not (kind and kind.value == "LoadBalancer"):
         del found["todo.load_balancer_class"]
     return found
 

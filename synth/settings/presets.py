@@ -24,6 +24,7 @@ SMALL: dict[str, Any] = {
         "resources": {"cpu": "100m", "memory": "96Mi", "memory_limit": "512Mi"},
     },
     "todo": {
+        "enabled": True,
         "service_type": "LoadBalancer",
         "resources": {"cpu": "50m", "memory": "96Mi", "memory_limit": "384Mi"},
     },
@@ -52,12 +53,12 @@ PRESETS: dict[str, dict[str, Any]] = {
             "resources": {"cpu": "1", "memory": "4Gi", "memory_limit": "6Gi"},
         },
         "pgpool": {"resources": {"cpu": "500m", "memory": "512Mi", "memory_limit": "1Gi"}},
+        # The class and the policy apply only if the user asks for a load balancer.
         # Three replicas, because with externalTrafficPolicy Local only nodes that run one receive traffic. With this
         # class and policy, the load balancer checks nodes every 3 s and removes one after 2 failures (ingress-gce,
         # pkg/healthchecksl4); the older load balancer type takes 24 s. It needs GKE 1.33.1-gke.1779000 or newer.
         "todo": {
             "replicas": 3,
-            "service_type": "LoadBalancer",
             "load_balancer_class": "networking.gke.io/l4-regional-external",
             "external_traffic": "Local",
             "resources": {"cpu": "250m", "memory": "256Mi", "memory_limit": "512Mi"},

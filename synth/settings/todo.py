@@ -25,8 +25,9 @@ CLASS = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?(/[A-Za-z0-9]([-A-Za-z0-9_.]*
 class Todo:
     """The demo application."""
 
-    enabled: Flag = True
-    """If false, the demo application and its role and database are omitted. Existing data stays."""
+    enabled: Flag = False
+    """If true, the demo application runs, with its role and database `todo`. It has no login. Turning it off keeps its
+    data."""
     replicas: Annotated[int, IntRange(1, 50)] = 2
     """Number of application pods."""
     service_type: Literal["LoadBalancer", "NodePort", "ClusterIP"] = "ClusterIP"

@@ -15,7 +15,7 @@ from cluster.gke.tests.examples import made
 from cluster.gke.tests.recorded import Tools, parts
 
 CREATE, BIND = "container clusters create", "projects add-iam-policy-binding"
-POLLS = (" get service", " get statefulset/", " version ", " add-labels ")
+POLLS = (" port-forward ", " get statefulset/", " version ", " add-labels ")
 """Commands that a dry run describes instead of printing: polling, and labelling disks that do not exist yet."""
 
 
@@ -27,8 +27,8 @@ def tools(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Tools:
 @pytest.mark.parametrize(
     ("recording", "words", "expected_text"),
     [
-        ("up", ("up", "--no-browser"), "a todo was written and read back at http://127.0.0.1"),
-        ("up-again", ("up", "--no-browser"), "a todo was written and read back at http://127.0.0.1"),
+        ("up", ("up",), "a todo was written and read back through kubectl port-forward"),
+        ("up-again", ("up",), "service/todo 8081:80   # serves the application"),
         ("status", ("status",), "RUNNING, 4 nodes e2-standard-2 in us-central1-a, us-central1-b, 1.35"),
         ("down", ("down", "--yes"), "Will be kept:\n  the disk pvc-0 in us-central1-a (20 GB)"),
         (
@@ -83,7 +83,7 @@ def test_a_cluster_without_our_label_is_left_alone(
     recording: str, command: str, tools: Tools, capsys: pytest.CaptureFixture[str]
 ) -> None:
     foreign = [(line, recorded.replace("resourceLabels", "x")) for line, recorded in parts(recording)]
-    assert tools.run(foreign, command, "--yes" if command == "down" else "--no-browser") == 1
+    assert tools.run(foreign, command, *(["--yes"] if command == "down" else [])) == 1
     assert "does not carry the label made-by-kube-flask=kube-flask" in capsys.readouterr().out
     assert any("get-credentials" in line for line, _ in tools.left)
 
@@ -104,5 +104,5 @@ def test_a_propagation_error_is_retried(tools: Tools, monkeypatch: pytest.Monkey
         for it, recorded in parts("up")
         for more in ([late, recorded] if BIND in it else [recorded])
     ]
-    assert tools.run(twice, "up", "--no-browser") == 0
+    assert tools.run(twice, "up") == 0
     assert tools.left == []
