@@ -137,7 +137,7 @@ def _validated(given: Mapping[str, SourcedValue], say: Callable[[str], object]) 
     try:
         check_demo_login(settings)
         check_config_size(settings)
-        risks = [*exposure_notes(settings, given), *patch_notes(settings), *architecture_notes(settings)]
+        risks = [*exposure_notes(settings), *patch_notes(settings), *architecture_notes(settings)]
     except SettingsError as error:
         raise _usage_error(error, given) from None
     for line in (

@@ -114,6 +114,7 @@ OWN_SETTINGS = {
     "StatefulSet/postgres-reader": _own_settings("readers", "postgres.readers") | GRACE,
     "Deployment/pgpool": _own_settings("pgpool", "pgpool.replicas"),
     "Deployment/todo": _own_settings("todo", "todo.replicas"),
+    "Service/pgpool-external": {"spec loadBalancerSourceRanges": "use pgpool.source_ranges"},
 }
 """The paths that have a setting. The other workloads have no `resources` setting, so a patch may change theirs."""
 
@@ -134,7 +135,8 @@ def patched(doc: Doc, key: str, patch: Mapping[str, Any]) -> Doc:
         for changed in _changes(doc, result, path.split(" "), where):
             raise SettingsError(changed, f"cannot be patched: {advice}")
     _check_metadata(result["metadata"], f"{where}.metadata")
-    if kind == "Namespace" and is_protected(doc["metadata"].get("annotations", {})):
+    is_kept = kind in ("Namespace", "ValidatingWebhookConfiguration")
+    if is_kept and is_protected(doc["metadata"].get("annotations", {})):
         annotations = protected(result["metadata"].get("annotations", {}))
         result["metadata"] = result["metadata"] | {"annotations": annotations}
     if key != ALL and (found := _template(result)):

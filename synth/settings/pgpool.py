@@ -78,7 +78,8 @@ class Pgpool:
     service_annotations: dict[LabelName, Annotation] = field(default_factory=dict)
     """Annotations of that Service, such as for an internal load balancer."""
     source_ranges: tuple[Annotated[str, Strict(), AfterValidator(_cidr)], ...] = ()
-    """CIDR ranges that the load balancer admits (`loadBalancerSourceRanges`). If empty, it admits every address."""
+    """CIDR ranges that the load balancer admits (`loadBalancerSourceRanges`). A load balancer requires them, also an
+    internal one. `0.0.0.0/0` admits every address."""
     load_balancer_class: Annotated[
         str,
         Text(CLASS, "a load balancer class such as networking.gke.io/l4-regional-internal", optional=True),
@@ -112,6 +113,12 @@ class Pgpool:
         for one in ("source_ranges", "load_balancer_class"):
             why = f"has no effect while service_type is {self.service_type}; set LoadBalancer, or remove this"
             require(self.service_type == "LoadBalancer" or not getattr(self, one), one, why)
+        require(
+            self.service_type != "LoadBalancer" or bool(self.source_ranges),
+            "service_type",
+            "is LoadBalancer, which needs pgpool.source_ranges; list your clients' CIDR ranges, "
+            "or write [0.0.0.0/0] to admit every address",
+        )
         why = "has no effect without node_local; set that to true, or remove this"
         require(self.node_local or self.client_grace_s == Pgpool.client_grace_s, "client_grace_s", why)
         why = "is the name of another port of that Service; choose another"

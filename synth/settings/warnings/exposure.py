@@ -5,21 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from synth.settings import Settings
-from synth.settings.backup import OBJECT_STORAGE
 from synth.settings.patches import ALL, merge, value_at
 from synth.settings.prune_protection import is_copy
-from synth.settings.sources import PRESET, SourcedValue
 
 __all__ = ["exposure_notes"]
 
 AWS = "service.beta.kubernetes.io/aws-load-balancer-"
-RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
 
 
-def exposure_notes(settings: Settings, given: Mapping[str, SourcedValue]) -> Iterator[str]:
+def exposure_notes(settings: Settings) -> Iterator[str]:
     """Yield one line for each warning. The defaults and the presets have none."""
     yield from _load_balancer(settings)
-    yield from _demo_application(settings, given)
     for key, patch in settings.patches.items():
         if value_at(patch, "spec", "externalIPs"):
             yield f"patches.{key}: externalIPs admits every client that reaches those addresses; use a firewall"
@@ -34,22 +30,13 @@ def _load_balancer(settings: Settings) -> Iterator[str]:
     pool = settings.pgpool
     if pool.service_type != "LoadBalancer":
         return
-    spec = {
-        "loadBalancerSourceRanges": list(pool.source_ranges),
-        "loadBalancerClass": pool.load_balancer_class,
-    }
+    spec = {"loadBalancerClass": pool.load_balancer_class}
     service = {"metadata": {"annotations": pool.service_annotations}, "spec": spec}
     for key in (ALL, "Service/pgpool-external"):
         patch = settings.patches.get(key, {})
         own = {name: value for name, value in _mapping(patch.get("spec")).items() if name in spec}
         service = merge(service, {"metadata": patch.get("metadata") or {}, "spec": own}, f"patches.{key}")
     annotations = _mapping(value_at(service, "metadata", "annotations"))
-    ranges = value_at(service, "spec", "loadBalancerSourceRanges") or annotations.get(RANGES)
-    if not ranges or "/0" in str(ranges):
-        yield (
-            "pgpool.service_type is LoadBalancer and admits every address, so the database may be public; "
-            "limit pgpool.source_ranges to your clients, also for an internal load balancer"
-        )
     has_controller = value_at(service, "spec", "loadBalancerClass") or f"{AWS}type" in annotations
     if f"{AWS}scheme" in annotations and annotations.get(f"{AWS}type") == "nlb":
         # The controller that is built into EKS handles this type, and ignores the scheme.
@@ -63,20 +50,3 @@ def _load_balancer(settings: Settings) -> Iterator[str]:
 
 def _mapping(value: object) -> Mapping[str, object]:
     return value if isinstance(value, Mapping) else {}
-
-
-def _demo_application(settings: Settings, given: Mapping[str, SourcedValue]) -> Iterator[str]:
-    """Warn if a database for other applications comes with a reachable demo application."""
-    todo = settings.todo
-    is_in_use = (
-        settings.databases.keys() - {"todo"} or settings.roles or settings.backup.kind in OBJECT_STORAGE
-    )
-    if not (todo.enabled and todo.service_type != "ClusterIP" and is_in_use):
-        return
-    source = given["todo.service_type"].source
-    # The nodes of kind are containers on the user's own machine.
-    if source != f"{PRESET}kind":
-        yield (
-            f"{source}: todo.service_type is {todo.service_type}, so the demo application, which has no login, may "
-            "get a public address and fill the database; set todo.enabled to false"
-        )
