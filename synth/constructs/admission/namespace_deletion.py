@@ -5,11 +5,11 @@ in it. Kubernetes lets nothing deny the deletion of an admission policy, but a p
 configuration. So there are two guards:
 
 1. The first `kubectl delete -f` is denied by the policy, for the Namespace and for the webhook configuration. It
-   deletes the policy.
-2. The second is denied by the webhook configuration, and deletes it. An apply restores both guards.
+   deletes the policy, and an apply restores that.
+2. Every further run is denied by the webhook configuration. Its finalizer keeps it, and the API server also evaluates a
+   configuration that is marked for deletion. kubectl does not wait for the finalizer, because a deletion has failed.
 
-A finalizer would keep the policy through any number of runs, but then a deliberate `kubectl delete -f` would never
-return: only an account that may rewrite the policy, and so block requests in the whole cluster, could remove it.
+To uninstall, the user removes the finalizer. The policy demands that, because kubectl would otherwise wait forever.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ __all__ = ["add_namespace_deletion_policy", "prune_protection_annotations"]
 NAME = "keeps-data"
 ANNOTATION, DELETE = "kube-flask/volumes", "delete"
 """The annotation, and its value, that allow deleting the Namespace."""
+IS_ANNOTATED = f"oldObject.metadata.?annotations[?'{ANNOTATION}'].orValue('') == '{DELETE}'"
+FINALIZER = "kube-flask/keeps-data"
 
 
 def prune_protection_annotations(settings: Settings) -> dict[str, str]:
@@ -47,10 +49,11 @@ def add_namespace_deletion_policy(chart: Construct, settings: Settings) -> None:
         settings,
         NAME,
         rules=[rule("", ["namespaces"], "DELETE"), of_webhook],
-        params="Namespace",
-        expression=f"({_is_annotated('oldObject')}) || (params != null && {_is_annotated('params')})",
+        expression=f"request.kind.kind == 'Namespace' ? {IS_ANNOTATED} : "
+        f"!('{FINALIZER}' in oldObject.metadata.?finalizers.orValue([]))",
         message=f"request.kind.kind == 'Namespace' ? '{_refusal(settings)}' : "
-        "'it stays, to protect the namespace from a second kubectl delete -f'",
+        "'it stays, to protect the namespace from a repeated kubectl delete -f. To remove it on purpose, first run: "
+        f"kubectl patch validatingwebhookconfiguration {webhook} --patch \"metadata: {{finalizers: null}}\"'",
     )
 
 
@@ -60,9 +63,11 @@ def _add_webhook(chart: Construct, settings: Settings) -> str:
     Its match condition is false for an annotated Namespace. For any other it fails to evaluate, on which the API
     server denies the request and quotes the condition, with the message in it.
     """
-    meta = cluster_metadata(settings, NAME)
-    message = _refusal(settings, " ONE MORE kubectl delete -f WOULD DELETE THE DATA.")
-    condition = f"{_is_annotated('oldObject')} ? false : bool(request.name + ': {message}')"
+    own = cluster_metadata(settings, NAME)
+    # Argo CD and Flux must leave it with the Namespace, or they would wait for the finalizer.
+    annotations = {**(own.annotations or {}), **NO_PRUNING}
+    meta = k8s.ObjectMeta(name=own.name, labels=own.labels, annotations=annotations, finalizers=[FINALIZER])
+    condition = f"{IS_ANNOTATED} ? false : bool(request.name + ': {_refusal(settings)}')"
     webhook = k8s.ValidatingWebhook(
         name=f"{NAME}.kube-flask.invalid",
         admission_review_versions=["v1"],
@@ -88,14 +93,10 @@ def _add_webhook(chart: Construct, settings: Settings) -> str:
     return str(meta.name)
 
 
-def _is_annotated(cel_object: str) -> str:
-    return f"{cel_object}.metadata.?annotations[?'{ANNOTATION}'].orValue('') == '{DELETE}'"
-
-
-def _refusal(settings: Settings, warning: str = "") -> str:
+def _refusal(settings: Settings) -> str:
     namespace = settings.namespace
     return (
-        f"the namespace was not deleted because it holds all data and passwords.{warning} "
+        f"the namespace was not deleted because it holds all data and passwords. "
         "To delete the data of every deployment in it on purpose: "
         f"kubectl annotate namespace {namespace} {ANNOTATION}={DELETE} && kubectl delete namespace {namespace}"
     )
