@@ -1,4 +1,4 @@
-"""Finds what an apply would create, change and restart, from the API server's dry run."""
+"""Finds what an apply would create, change and restart, from the API server's dry run, and describes it."""
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
@@ -32,22 +32,23 @@ class Changes:
     created: list[str]
     changed: list[str]
     restarted: list[str]
-    left: list[str]
-    """The objects of the previous manifests that the new ones lack. `kubectl apply` deletes nothing."""
     warnings: list[str]
     """The changes that take pods, access or backups away, or that expose the database."""
     applied: frozenset[Key] = frozenset()
     """The objects that are created or changed."""
+    deleted: Sequence[str] = ()
+    """The objects that the settings no longer generate."""
 
     def __str__(self) -> str:
-        if not self.created and not self.changed:
+        if not self.created and not self.changed and not self.deleted:
             return "nothing changes"
         restarts = "pods restart" if self.restarted else "no pod restarts"
-        return f"{len(self.created)} to create, {len(self.changed)} to change, {restarts}"
+        deletions = f", {len(self.deleted)} to delete" if self.deleted else ""
+        return f"{len(self.created)} to create, {len(self.changed)} to change, {restarts}{deletions}"
 
     def lines(self) -> list[str]:
         """Return the details, beginning with what can hurt."""
-        groups = {"no longer used, not deleted": self.left, "change": self.changed, "create": self.created}
+        groups = {"delete": self.deleted, "change": self.changed, "create": self.created}
         return [
             *(f"warning: {one}" for one in self.warnings),
             *(f"restart: {one}" for one in self.restarted),
@@ -75,17 +76,10 @@ def compare(wanted: Sequence[Object], live: Mapping[Key, Object], after: Mapping
         for one in changed
         if one.kind in WORKLOADS and live[one]["spec"]["template"] != after[one]["spec"]["template"]
     ]
-    previous = [
-        entry
-        for one in live.values()
-        for entry in json.loads(one.get("data", {}).get("inventory.json", "[]"))
-    ]
-    listed = [str(Key(one["kind"], one["name"])) for one in previous if one["kind"] != "Job"]
     return Changes(
         created=[str(one) for one in keys if one not in live],
         changed=[_change(live[one], after[one]) for one in changed],
         restarted=restarted,
-        left=[one for one in listed if one not in map(str, keys)],
         warnings=[line for one in changed for line in _warnings(live[one], after[one])],
         applied=frozenset(one for one in keys if one not in live or one in changed),
     )

@@ -1,17 +1,17 @@
-"""The steps of `kube-flask deploy`: synth, check the cluster, push the images, preview, apply and wait."""
+"""The steps of `kube-flask deploy`: synth, check the cluster, push the images, preview, apply, wait and prune."""
 
 import argparse
 import shlex
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from rich.console import Console
 
 from cluster import manifests
-from cluster.deploy import admission, changes, downgrade, images, objects, preflight, readiness
+from cluster.deploy import admission, changes, downgrade, images, objects, preflight, pruning, readiness
 from cluster.deploy.objects import Object
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import contexts, status
@@ -28,12 +28,14 @@ from synth.settings import Settings as Platform
 from synth.settings.default_file import MY_YAML
 from synth.settings.ports import POOLED_PORT, PORT
 from synth.settings.published_images import is_published, load_with_published_images
-from synth.settings.sources import UsageError
+from synth.settings.sources import UsageError, to_stderr
 from synth.toolchain import ToolchainError
 
 __all__ = ["Deployment", "how_to_connect", "run"]
 
 NOTHING_APPLIED = "nothing was applied"
+IS_EMPTY = ": has no settings"
+"""The end of the warning about an empty settings file."""
 
 
 def run(args: argparse.Namespace, settings: Settings, console: Console) -> int:
@@ -41,7 +43,13 @@ def run(args: argparse.Namespace, settings: Settings, console: Console) -> int:
     if not args.settings and not args.preset:
         # Applying the defaults from the wrong folder would take away an installation's backups and sizes.
         raise StepFailed(f"there is no {MY_YAML} in this folder", "kube-flask init, or --settings FILE")
-    platform = load_with_published_images(args.preset, args.settings, args.set)
+    warnings: list[str] = []
+    try:
+        platform = load_with_published_images(args.preset, args.settings, args.set, warnings.append)
+    finally:
+        for line in warnings:
+            to_stderr(line)
+    empty_files = [line.removesuffix(IS_EMPTY) for line in warnings if line.endswith(IS_EMPTY)]
     if platform.images.registry == Images.registry and not args.no_build:
         raise StepFailed(
             "images.registry is not set, so the nodes cannot pull the images",
@@ -55,7 +63,8 @@ def run(args: argparse.Namespace, settings: Settings, console: Console) -> int:
     console.print(f"deploy: {installation}", markup=False, soft_wrap=True)
     with tempfile.TemporaryDirectory(prefix="kube-flask-deploy-") as scratch:
         out = Path(scratch, args.out.name) if args.dry_run else args.out
-        if not run_steps(Deployment(args, settings, platform, installation, out).steps(), logs, console):
+        deployment = Deployment(args, settings, platform, installation, out, empty_files)
+        if not run_steps(deployment.steps(), logs, console):
             return 1
     last = f"dry run: {NOTHING_APPLIED}" if args.dry_run else how_to_connect(platform, installation)
     console.print(typed(last), markup=False, soft_wrap=True)
@@ -71,7 +80,11 @@ class Deployment:
     platform: Platform
     installation: Installation
     out: Path
+    empty_files: list[str] = field(default_factory=list)
+    generated: list[Object] = field(default_factory=list)
     wanted: list[Object] = field(default_factory=list)
+    """The generated objects as they are applied."""
+    unused: pruning.Plan = field(default_factory=pruning.Plan)
     node_architectures: set[str] = field(default_factory=set)
 
     def steps(self) -> list[Step]:
@@ -82,7 +95,11 @@ class Deployment:
             Step("images", "images", self._images),
             Step("changes", "changes", self._preview),
         ]
-        writing = [Step("apply", "kubectl apply", self._apply), Step("wait", "rollout", self._wait)]
+        writing = [
+            Step("apply", "kubectl apply", self._apply),
+            Step("wait", "rollout", self._wait),
+            Step("prune", "unused objects", self._prune),
+        ]
         return reading if self.args.dry_run else [*reading, *writing]
 
     def _synth(self, shell: Shell) -> str:
@@ -91,13 +108,15 @@ class Deployment:
         except (UsageError, ToolchainError) as error:
             raise StepFailed(str(error), "correct that, and run the same command again") from error
         # Only these files are applied, because other tools also write to a folder named dist.
-        self.wanted = [one for name in names for one in manifests.documents_in(self.out / name)]
+        self.generated = [one for name in names for one in manifests.documents_in(self.out / name)]
+        self.wanted = self.generated
         return f"{len(names)} files" + ("" if self.args.dry_run else f" in {self.out}")
 
     def _check(self, shell: Shell) -> str:
         with self._kubectl(shell, f"cannot check {self.installation.cluster}") as kubectl:
             facts = preflight.inspect(kubectl, self.platform, self.wanted)
         found = preflight.problems(facts, self.platform, self.wanted, _command("kubectl", self.installation))
+        found += preflight.empty_settings(facts, self.platform, self.empty_files)
         _report_or_stop(shell, found, "the cluster is not ready for these settings")
         for note in preflight.suggestions(facts, self.platform):
             shell.announce(status.paragraph(note))
@@ -117,7 +136,9 @@ class Deployment:
     def _preview(self, shell: Shell) -> str:
         may_use_docker = not self.args.no_build and not is_published(self.platform)
         with self._kubectl(shell, f"the dry run failed, and {NOTHING_APPLIED}") as kubectl:
-            found = changes.preview(kubectl, self.wanted)
+            self.unused = pruning.find(kubectl, self.platform, self.generated)
+            pruning.delete(kubectl, self.unused.every, dry_run=True)
+            found = self._with_deletions(changes.preview(kubectl, self.wanted))
             # This follows the push, because a policy may verify the images.
             refused = admission.check(kubectl, self.wanted, found.applied)
             older = downgrade.check(
@@ -134,12 +155,30 @@ class Deployment:
         _report_or_stop(shell, refused, "the cluster would refuse some pods")
         return str(found)
 
+    def _with_deletions(self, found: changes.Changes) -> changes.Changes:
+        here = "", self.platform.namespace
+        keys = map(objects.key, self.unused.every)
+        deleted = [f"{one}" + ("" if one.namespace in here else f" in {one.namespace}") for one in keys]
+        return replace(found, deleted=deleted, warnings=found.warnings + self.unused.warnings(self.platform))
+
     def _apply(self, shell: Shell) -> str:
+        with self._kubectl(shell, f"some objects were not deleted, and {NOTHING_APPLIED}") as kubectl:
+            pruning.delete(kubectl, self.unused.before_apply)
         with self._kubectl(shell, "some objects were not applied") as kubectl:
             return f"{len(objects.send(kubectl, self.wanted, 'apply', '--server-side'))} objects"
 
     def _wait(self, shell: Shell) -> str:
         return readiness.wait(shell, self.installation, self.platform, self.wanted, self.args.timeout)
+
+    def _prune(self, shell: Shell) -> str:
+        with self._kubectl(shell, "some unused objects were not deleted") as kubectl:
+            if self.unused.after_rollout and not pruning.is_current(kubectl, self.platform, self.generated):
+                raise StepFailed(
+                    "other settings were applied during the rollout, so no further object was deleted",
+                    "deploy the settings that you want",
+                )
+            pruning.delete(kubectl, self.unused.after_rollout)
+        return f"{len(self.unused.every)} deleted" if self.unused.every else "none"
 
     @contextmanager
     def _kubectl(self, shell: Shell, failure: str) -> Iterator[Kubectl]:

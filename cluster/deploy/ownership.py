@@ -10,7 +10,7 @@ from cluster.deploy import objects
 from cluster.deploy.objects import Key, Object
 from cluster.operations.installation import HELM_RELEASE
 
-__all__ = ["foreign", "helm_release", "with_foreign_metadata"]
+__all__ = ["KUBECTL", "MANAGED_BY", "PART_OF", "foreign", "helm_release", "with_foreign_metadata"]
 
 RECOMMENDED = "app.kubernetes.io/"
 PART_OF = f"{RECOMMENDED}part-of"

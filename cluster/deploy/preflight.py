@@ -16,7 +16,7 @@ from cluster.operations.service_proxy import ServiceProxy
 from synth.settings import Pods, Settings, Toleration
 from synth.settings.kubernetes_versions import NEWEST, OLDEST
 
-__all__ = ["Facts", "applicable", "eligible_nodes", "inspect", "problems", "suggestions"]
+__all__ = ["Facts", "applicable", "eligible_nodes", "empty_settings", "inspect", "problems", "suggestions"]
 
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 VERBS = ("get", "create", "patch")
@@ -37,8 +37,6 @@ class Facts:
     """The existing objects of the manifests."""
     absent: Sequence[Key]
     """The namespaces and Secrets that the user must create, and has not."""
-    copy_roles: Sequence[Key] = ()
-    """The installation's existing Roles for copying a Secret, in any namespace."""
     deleted: Sequence[Key] = ()
     """The missing Secrets whose values only the running pods may still have."""
     proxy: ServiceProxy = field(default_factory=ServiceProxy)
@@ -61,7 +59,6 @@ def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> F
     live = objects.live(kubectl, readable)
     held = deleted_secrets.held_by_pods(settings, wanted, live, _recorded_secrets(kubectl, settings))
     deleted = [one for one in held if _is_absent(kubectl, one)]
-    copy_roles = _copy_roles(kubectl, settings, live)
     proxy, pems = service_proxy.find(kubectl), _certificates(kubectl, settings, absent)
     previous, is_changed = _previous_passphrase(kubectl, settings, wanted, live)
     return Facts(
@@ -72,7 +69,6 @@ def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> F
         denied,
         live,
         absent,
-        copy_roles,
         deleted,
         proxy,
         pems,
@@ -114,12 +110,25 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         _retained_scratch(facts, settings),
         *(_missing(one, settings, facts, kubectl) for one in absent if one not in facts.deleted),
         *map(_skipped, gone),
-        *_leftovers(facts, settings, wanted, kubectl),
     ]
     lists = {"nodes": facts.nodes, "StorageClasses": facts.classes}
     if unknown := " and ".join(name for name, items in lists.items() if items is None):
         found.append(Problem(f"not checked, for lack of permission: {unknown}", "", is_note=True))
     return list(dict.fromkeys(filter(None, found)))
+
+
+def empty_settings(facts: Facts, settings: Settings, files: Sequence[str]) -> list[Problem]:
+    """Refuse these empty settings files for an existing installation, which would lose all that they had."""
+    instances = Key("StatefulSet", settings.named("postgres"), settings.namespace)
+    exists = _config_map(settings) in facts.live or instances in facts.live
+    return [
+        Problem(
+            f"{file} has no settings, so this would take the installation's roles and other settings away",
+            f"restore the file; if the defaults are what you want, write `namespace: {settings.namespace}` into it",
+        )
+        for file in files
+        if exists
+    ]
 
 
 def suggestions(facts: Facts, settings: Settings) -> list[Problem]:
@@ -227,22 +236,6 @@ def _skipped(namespace: str) -> Problem:
         "remove it from roles.NAME.namespaces, or create it and deploy again",
         is_note=True,
     )
-
-
-def _leftovers(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl: str) -> list[Problem]:
-    """Report each namespace that keeps a valid password although the settings no longer name it."""
-    keys = objects.by_key(wanted)
-    return [
-        Problem(
-            f"the settings no longer name the namespace {one.namespace}, which keeps its copy of the Secret "
-            + one.name.removeprefix(f"{settings.namespace}."),
-            "delete the Role, which also deletes the copy",
-            f"{kubectl} -n {one.namespace} delete role,rolebinding {one.name}",
-            is_note=True,
-        )
-        for one in facts.copy_roles
-        if one not in keys and one.namespace != settings.namespace
-    ]
 
 
 def _storage(facts: Facts, new: Object) -> Problem | None:
@@ -354,21 +347,6 @@ def _recorded_secrets(kubectl: Kubectl, settings: Settings) -> list[str]:
 
 def _config_map(settings: Settings) -> Key:
     return Key("ConfigMap", settings.named("ha"), settings.namespace)
-
-
-def _copy_roles(kubectl: Kubectl, settings: Settings, live: Mapping[Key, Object]) -> list[Key]:
-    """List the Roles in all namespaces. Without that right, take them from the settings that were last applied."""
-    prefix = f"{settings.namespace}."
-    labels = f"--selector={ownership.PART_OF}={settings.part_of},app.kubernetes.io/name=secret-copies"
-    if (listed := _list(kubectl, "roles", "--all-namespaces", labels)) is not None:
-        return [one for one in map(objects.key, listed) if one.name.startswith(prefix)]
-    applied = json.loads(live.get(_config_map(settings), {}).get("data", {}).get("databases.json", "{}"))
-    return [
-        Key("Role", prefix + secret, namespace)
-        for role in applied.get("roles", {}).values()
-        for namespace in role.get("namespaces", ())
-        for secret in filter(None, (role["secret"], role.get("secret_name")))
-    ]
 
 
 def _list(kubectl: Kubectl, kind: str, *options: str) -> list[Object] | None:

@@ -1,7 +1,6 @@
 """Find the objects that an earlier apply has created and that the present manifests lack.
 
-Neither `kubectl apply` nor `kube-flask deploy` deletes an object, so the effect of a removed setting lasts until the
-user does.
+`kubectl apply` deletes no object, so the effect of a removed setting lasts until the user or `kube-flask deploy` does.
 """
 
 import json

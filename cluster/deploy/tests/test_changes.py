@@ -1,6 +1,7 @@
 """The preview of an apply, and when the rollout that follows has finished."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -91,14 +92,10 @@ def test_warnings(before, after, words):
     assert [words in one for one in found] == ([True] if words else [])
 
 
-def test_objects_that_the_manifests_lost_are_named():
-    listed = [
-        {"kind": kind, "name": name}
-        for kind, name in (("Service", "todo"), ("Job", "j"), ("ConfigMap", "ha"))
-    ]
-    config = {"kind": "ConfigMap", "metadata": {"name": "ha"}}
-    before = {**config, "data": {"inventory.json": json.dumps(listed)}}
-    assert changes([before], [config])[1] == "no longer used, not deleted: Service/todo"
+def test_a_deletion_alone_is_a_change():
+    found = replace(compare([], {}, {}), deleted=["Service/todo"])
+    assert str(found) == "0 to create, 0 to change, no pod restarts, 1 to delete"
+    assert found.lines() == ["delete: Service/todo"]
 
 
 @pytest.mark.parametrize(

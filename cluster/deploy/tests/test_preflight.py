@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.deploy.objects import Key, by_key
-from cluster.deploy.preflight import DEFAULT_CLASS, Facts, _review, applicable, eligible_nodes, problems
+from cluster.deploy.preflight import DEFAULT_CLASS, Facts, _review, applicable, eligible_nodes, empty_settings, problems
 from cluster.manifests import documents
 from synth.settings import Pods, Settings
 from synth.settings.load import load
@@ -122,10 +122,18 @@ def test_a_deleted_application_namespace_blocks_only_the_first_installation(sign
     assert [one.namespace for one in left_out] == ["web"] * is_installed
 
 
-def test_a_copy_in_a_namespace_that_left_the_settings_is_reported():
-    roles = list(by_key(map(copy_role, ("kube-flask", "web", "old"))))
-    [found] = problems(replace(GOOD, copy_roles=roles), Settings(), [*WANTED, copy_role("web")], "k")
-    assert (found.command, found.is_note) == ("k -n old delete role,rolebinding kube-flask.db-shop", True)
+@pytest.mark.parametrize(
+    ("kind", "name", "files", "is_refused"),
+    [
+        ("ConfigMap", "ha", ["my.yaml"], True),
+        ("StatefulSet", "postgres", ["my.yaml"], True),
+        ("ConfigMap", "ha", [], False),
+        ("ConfigMap", "other", ["my.yaml"], False),
+    ],
+)
+def test_only_an_existing_installation_refuses_an_empty_settings_file(kind, name, files, is_refused):
+    facts = replace(GOOD, live={Key(kind, name, "kube-flask"): {}})
+    assert [one.is_note for one in empty_settings(facts, Settings(), files)] == [False] * is_refused
 
 
 @pytest.mark.parametrize(
