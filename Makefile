@@ -44,7 +44,7 @@ down: $(PROGRAM) ## delete the cluster and its data
 	@$(PY) -m cluster down --yes
 status: $(PROGRAM) ## show the state of the cluster and which instance is primary
 	@$(PY) -m cluster status
-images: $(PROGRAM) ## build the images that dist/ uses [REGISTRY=host/path also pushes them, UPDATE=1 updates their packages]
+images: $(PROGRAM) ## build the three images [REGISTRY=host/path also pushes them, UPDATE=1 updates their packages]
 	@$(PY) -m cluster images --images $(IMAGES) $(if $(REGISTRY),--registry $(REGISTRY)) $(if $(UPDATE),--update)
 synth: $(PROGRAM) .make/node ## write the manifests for the default settings to dist/ (ignores my.yaml)
 	@PATH="$(NODE):$$PATH" CDK8S_CHECK_UPGRADE=false node_modules/.bin/cdk8s synth --app 'bash synth/cdk8s_app.sh --defaults'

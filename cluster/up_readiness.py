@@ -23,7 +23,9 @@ def installation(settings: Settings) -> Installation:
     return Installation(settings.kubectl, settings.namespace, settings.context, name)
 
 
-def wait(shell: Shell, settings: Settings, check: Callable[[], str | None] | None = None, route: str = "") -> str:
+def wait(
+    shell: Shell, settings: Settings, check: Callable[[], str | None] | None = None, route: str = ""
+) -> str:
     """Wait until the pods are rolled out, and the todo application works if it is enabled. Raises StepFailed.
 
     `check` replaces the round trip at `settings.url`, and `route` says how it reaches the application.

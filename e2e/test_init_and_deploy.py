@@ -54,6 +54,8 @@ def user(settings: Settings, kubectl: Kubectl, registry: Registry, tmp_path: Pat
         made.run(
             [
                 f"kubectl annotate namespace {NAMESPACE} kube-flask/volumes=delete",
+                f"kubectl patch validatingwebhookconfiguration {NAMESPACE}-keeps-data"
+                ' --patch "metadata: {finalizers: null}"',
                 "kubectl delete -f dist --ignore-not-found --timeout=3m",
             ]
         )

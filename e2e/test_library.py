@@ -10,6 +10,7 @@ import pytest
 
 from cluster.images.builder import loaded_tags
 from cluster.settings import Settings
+from e2e.support.deletions import remove_finalizers
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
@@ -61,6 +62,7 @@ def test_the_examples_deployment_writes_to_its_database(
             lambda: int(kubectl("exec", THERE, "deployment/guestbook-web", "--", *COUNT)), bool, within=180
         )
     finally:
+        remove_finalizers(kubectl, f"--selector=app.kubernetes.io/instance={NAMESPACE}")
         kubectl("delete", THERE, manifests, "--ignore-not-found", "--wait=false")
     eventually(
         lambda: kubectl("get", "namespace", NAMESPACE, "--ignore-not-found"),

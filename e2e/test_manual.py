@@ -70,6 +70,7 @@ def replacements(settings: Settings) -> dict[str, str]:
             f"echo {NAMESPACE} | kubectl -n {NAMESPACE} exec -i sts/postgres -c postgres -- ha restore"
         ),
         "-n kube-flask": f"-n {NAMESPACE}",
+        "kube-flask-keeps-data": f"{NAMESPACE}-keeps-data",
         "namespace kube-flask": f"namespace {NAMESPACE}",
         "namespace: kube-flask": f"namespace: {NAMESPACE}",
     }
@@ -94,6 +95,8 @@ def user(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Newco
     if left:
         for namespace in (one for one in left if one.startswith("namespace/")):
             kubectl("annotate", namespace, "kube-flask/volumes=delete", "--overwrite")
+        for webhook in (one for one in left if one.startswith("validatingwebhook")):
+            kubectl("patch", webhook, "--patch=metadata: {finalizers: null}")
         kubectl("delete", *left, "--wait=false")
         pytest.fail(f"not removed: {', '.join(sorted(left))}")
 

@@ -7,7 +7,7 @@ import pytest
 
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
-from e2e.support.deletions import try_delete
+from e2e.support.deletions import remove_finalizers, try_delete
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
@@ -28,7 +28,7 @@ def other(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Othe
     deployment = OtherDeployment(settings, kubectl, tmp_path, settings.namespace, NAME)
     yield deployment
     kubectl("annotate", "namespace", settings.namespace, f"kube-flask/platform={identity}", "--overwrite")
-    kubectl("annotate", "validatingwebhookconfigurations", ITS, "kube-flask/volumes=delete")
+    remove_finalizers(kubectl, ITS)
     kubectl("delete", deployment.files, ITS, "--ignore-not-found", "--wait=false")
     kubectl("delete", "pods", ITS, "--grace-period=1", "--wait=false")
     kubectl("delete", "pvc,secrets", ITS, "--wait=false")

@@ -12,7 +12,7 @@ from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.clients.declared import namespace
 from e2e.support.command_line import manifests
-from e2e.support.deletions import try_delete
+from e2e.support.deletions import remove_finalizers, try_delete
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.waiting import eventually
 
@@ -83,8 +83,14 @@ def test_deleting_the_manifests_keeps_the_data_unless_the_namespace_is_annotated
         assert f"kubectl {annotate} && kubectl delete namespace {elsewhere}" in output
         delete = there, f"--filename={guards}", "--ignore-not-found"
         assert "the namespace was not deleted because it holds all data" in try_delete(kubectl, *delete)
-        eventually(lambda: try_delete(kubectl, *dry_run), lambda error: "ONE MORE" in error, within=10)
-        assert "ONE MORE kubectl delete -f WOULD DELETE THE DATA" in try_delete(kubectl, *delete)
+        eventually(
+            lambda: try_delete(kubectl, *dry_run),
+            lambda error: "ValidatingAdmissionPolicy" not in error,
+            within=10,
+        )
+        for _ in range(3):
+            assert "the namespace was not deleted because it holds all data" in try_delete(kubectl, *delete)
+        assert kubectl.get("namespace", elsewhere)["status"]["phase"] == "Active"
         assert not kubectl.get("persistentvolumeclaim", "data", there)["metadata"].get("deletionTimestamp")
         kubectl("apply", "--server-side", there, f"--filename={guards}")
         eventually(lambda: try_delete(kubectl, *dry_run), bool, within=10)
@@ -92,4 +98,5 @@ def test_deleting_the_manifests_keeps_the_data_unless_the_namespace_is_annotated
         assert try_delete(kubectl, *dry_run) == ""
     finally:
         kubectl("annotate", "namespace", elsewhere, "kube-flask/volumes=delete", "--overwrite")
+        remove_finalizers(kubectl, f"--selector=app.kubernetes.io/instance={elsewhere}")
         kubectl("delete", there, "--ignore-not-found", "--wait=false", f"--filename={guards}")

@@ -12,7 +12,7 @@ import pytest
 from chaos.deadlines import DEADLINES
 from cluster.settings import Settings
 from e2e.clients.declared import namespace
-from e2e.support.deletions import deletion_errors
+from e2e.support.deletions import deletion_errors, remove_finalizers
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
@@ -38,6 +38,7 @@ def other(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Othe
     with namespace(kubectl, NAMESPACE):
         yield deployment
         kubectl("annotate", "namespace", NAMESPACE, "kube-flask/volumes=delete")
+        remove_finalizers(kubectl, f"--selector=app.kubernetes.io/instance={NAMESPACE}")
         kubectl("delete", GUARDS, f"--selector=app.kubernetes.io/instance={NAMESPACE}")
 
 
@@ -186,7 +187,7 @@ def test_deploy_checks_the_size_and_the_other_namespaces_without_the_policies(ot
     alone, copied = "cluster_scoped=false", f"roles.shop.namespaces={WEB}"
     with namespace(other.kubectl, WEB):
         deploy(other, alone, copied, applies=True)
-        assert f"-n {WEB} delete role,rolebinding {NAMESPACE}.db-shop" in deploy(other, alone, applies=True)
+        assert f"Role/{NAMESPACE}.db-shop in {WEB}" in deploy(other, alone, applies=True)
     assert f"the namespace {WEB} is gone" in deploy(other, alone, copied, applies=True)
     set_ready(other, 0, 1, 2)
     other("wait", "statefulset/postgres", "--for=jsonpath={.status.readyReplicas}=3")

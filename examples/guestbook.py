@@ -19,7 +19,6 @@ SETTINGS = {
     # Small resource requests, and no need for three nodes. Remove this for production.
     "preset": "single-node",
     "databases": {"guestbook": {}},
-    "todo": {"enabled": False},
 }
 # psql reads PGHOST, PGUSER, PGPASSWORD and PGDATABASE, which are keys of the role's Secret.
 PROGRAM = """

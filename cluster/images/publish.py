@@ -52,6 +52,14 @@ def references(names: Sequence[str], registry: str | None) -> dict[str, str]:
     return found
 
 
+def _names(settings: Settings) -> Sequence[str]:
+    """Return the images of the user's settings, or else those of dist/ and the demo's, which the local presets need."""
+    if settings.names:
+        return settings.names
+    names = manifests.image_names(manifests.documents(settings.root / "dist"))
+    return names if "todo" in references(names, None) else [*names, packages.release("todo")]
+
+
 def named(settings: Settings, source: Source, registry: str | None, tags: Tags) -> dict[str, str]:
     """Map each Dockerfile target to the image reference to build, tagged by content hash or by release.
 
@@ -61,7 +69,7 @@ def named(settings: Settings, source: Source, registry: str | None, tags: Tags) 
     """
     if tags == "content" and registry:
         return by_content(settings, source, registry)
-    names = settings.names or manifests.image_names(manifests.documents(settings.root / "dist"))
+    names = _names(settings)
     found = references(names, registry)
     repository, _, tag = found.get(packages.TARGET, "").rpartition(":")
     release = _tag(packages.release(packages.TARGET, settings.major))
@@ -190,7 +198,7 @@ def steps(
         return {target: one for target, one in wanted().items() if one not in in_registry.final}
 
     def advice() -> str:
-        names = settings.names or manifests.image_names(manifests.documents(settings.root / "dist"))
+        names = _names(settings)
         line = as_settings_line(wanted(), names, registry)
         return f"; add this to your settings: {line}" if line else ""
 

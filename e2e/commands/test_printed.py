@@ -182,7 +182,6 @@ def test_deleted_annotations_and_objects_come_back_with_an_apply(user):
     user.type("kubectl annotate -f FOLDER kube-flask/platform-", {"FOLDER": "dist"})
     user.type("kubectl -n kube-flask annotate pvc … kube-flask/secrets-")
     user.type("kubectl -n kube-flask delete job -l …name=create-secret")
-    user.type("kubectl -n kube-flask delete networkpolicies …", says="deleted")
     user.type("kubectl apply --server-side -f dist")
 
 
@@ -202,7 +201,6 @@ def test_a_deleted_secret_is_restored(user):
 
 
 def test_a_removal_without_the_annotation_keeps_the_data(user):
-    user.type_and_go_on("kubectl delete -f dist -l app.kubernetes.io/name!=kube-flask", is_slow=True)
     user.type_and_go_on("kubectl delete -f dist", exits=(1,), says="kube-flask/volumes=delete", is_slow=True)
     eventually(user.installation.pods, lambda pods: not pods, within=SETTLED_S)
     # A read replica's volume is deleted with its StatefulSet.
@@ -262,17 +260,12 @@ def web(user):
 def test_optional_parts_are_removed(user, web):
     installation = user.installation
     installation.apply(
-        todo={"service_type": "ClusterIP"},
-        monitoring=dict.fromkeys(("exporter", "pod_monitor", "alerts", "dashboard"), True),
+        monitoring=dict.fromkeys(("pod_monitor", "alerts", "dashboard"), True),
         roles={"shop": {"namespaces": [web]}, "shop_2": {"twin_of": "shop"}},
     )
     installation.apply()
     user.judge(RESTART)
-    user.type("kubectl -n kube-flask delete deployment/todo …", says="deleted")
     user.type("kubectl -n kube-flask delete podmonitor,…", says="deleted", lines=3)
-    user.type(
-        "kubectl -n kube-flask delete statefulset -l app.kubernetes.io/component=exporter", says="deleted"
-    )
     user.type(
         "kubectl -n web delete role,rolebinding …", {"-n web": f"-n {web}", "kube-flask.": f"{NAMESPACE}."}
     )

@@ -123,7 +123,11 @@ def test_a_copy_with_another_name(user):
 def test_a_named_installation_in_the_same_namespace(user):
     write(user, "shop.yaml", {"name": "shop", "backup": {"kind": "none"}, **SMALL})
     user.type("kube-flask deploy … --out shop", NO_BUILD, is_slow=True)
-    user.type("kubectl annotate validatingwebhookconfigurations …", says="annotated")
+    user.type(
+        "kubectl patch validatingwebhookconfiguration kube-flask.shop-keeps-data …",
+        {"kube-flask.": f"{NAMESPACE}."},
+        says="patched",
+    )
     user.type("kubectl delete -f shop …", says="deleted", is_slow=True)
     user.type("kubectl -n kube-flask delete pvc,secrets -l …", says="deleted", is_slow=True)
     user.type("kubectl apply --server-side -f dist")

@@ -20,6 +20,12 @@ def deletion_errors(kubectl: Kubectl, members: Sequence[str]) -> list[str]:
     return errors
 
 
+def remove_finalizers(kubectl: Kubectl, selector: str) -> None:
+    """Allow deleting the webhook configurations that guard a namespace. `selector` is kubectl's option."""
+    if names := kubectl("get", "validatingwebhookconfigurations", selector, "--output=name").split():
+        kubectl("patch", *names, "--patch=metadata: {finalizers: null}")
+
+
 def try_delete(kubectl: Kubectl, *what: str) -> str:
     """Delete objects and return the API server's error, or "" on success."""
     try:

@@ -14,6 +14,7 @@ from chaos.deadlines import DEADLINES
 from chaos.targets.health import STATUS
 from cluster.images import builder
 from cluster.settings import Settings
+from e2e.support.deletions import remove_finalizers
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 
@@ -144,6 +145,7 @@ def uninstall(kubectl: Kubectl, namespace: str, *names: str) -> None:
         kubectl("delete", "namespace", namespace, "--wait=false")
         kubectl("delete", f"--namespace={namespace}", "pods", "--all", "--grace-period=1", "--wait=false")
         ours = f"--selector=app.kubernetes.io/instance in ({','.join((namespace, *names))})"
+        remove_finalizers(kubectl, ours)
         kubectl("delete", GUARDS, ours, "--wait=false")
 
 

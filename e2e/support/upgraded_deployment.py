@@ -16,6 +16,7 @@ from psycopg2.extensions import connection
 
 from chaos.deadlines import DEADLINES
 from cluster.operations.containers import LOCAL_PSQL
+from e2e.support.deletions import remove_finalizers
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE, Writers, write
@@ -60,6 +61,8 @@ class UpgradedDeployment:
     def remove(self) -> None:
         """Remove the deployment with its data."""
         self.deployment("annotate", "namespace", self.deployment.namespace, "kube-flask/volumes=delete")
+        ours = f"--selector=app.kubernetes.io/instance={self.deployment.namespace}"
+        remove_finalizers(self.deployment.kubectl, ours)
         self.deployment("delete", self.deployment.files, "--ignore-not-found", "--wait=false")
 
     def roll_out(self, *sets: str) -> None:

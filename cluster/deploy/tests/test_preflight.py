@@ -7,7 +7,15 @@ from pathlib import Path
 import pytest
 
 from cluster.deploy.objects import Key, by_key
-from cluster.deploy.preflight import DEFAULT_CLASS, Facts, _review, applicable, eligible_nodes, empty_settings, problems
+from cluster.deploy.preflight import (
+    DEFAULT_CLASS,
+    Facts,
+    _review,
+    applicable,
+    eligible_nodes,
+    empty_settings,
+    problems,
+)
 from cluster.manifests import documents
 from synth.settings import Pods, Settings
 from synth.settings.load import load

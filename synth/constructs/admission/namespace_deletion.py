@@ -53,7 +53,7 @@ def add_namespace_deletion_policy(chart: Construct, settings: Settings) -> None:
         f"!('{FINALIZER}' in oldObject.metadata.?finalizers.orValue([]))",
         message=f"request.kind.kind == 'Namespace' ? '{_refusal(settings)}' : "
         "'it stays, to protect the namespace from a repeated kubectl delete -f. To remove it on purpose, first run: "
-        f"kubectl patch validatingwebhookconfiguration {webhook} --patch \"metadata: {{finalizers: null}}\"'",
+        f'kubectl patch validatingwebhookconfiguration {webhook} --patch "metadata: {{finalizers: null}}"\'',
     )
 
 
