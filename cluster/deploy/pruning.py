@@ -157,22 +157,24 @@ def is_current(kubectl: Kubectl, settings: Settings, generated: Sequence[Object]
     return bool(_applied_files(kubectl, settings).get(INVENTORY) == config["data"][INVENTORY])
 
 
-def delete(kubectl: Kubectl, unused: Iterable[Object], *, dry_run: bool = False) -> None:
+def delete(kubectl: Kubectl, unused: Sequence[Object], *, dry_run: bool = False) -> None:
     """Delete the objects, and wait until they are gone. Raises KubectlError."""
     options = ["--ignore-not-found", *(["--dry-run=server"] if dry_run else [])]
-    for one in unused:
-        kind, name, namespace = objects.key(one)
-        there = replace(kubectl, namespace=namespace, timeout_s=objects.TIMEOUT_S)
-        group = one["apiVersion"].rpartition("/")[0]
-        target = f"{kind}.{group}".rstrip(".") + f"/{name}"
-        retention = one.get("spec", {}).get("persistentVolumeClaimRetentionPolicy", {})
-        if retention.get("whenDeleted") != "Delete":
-            there.run("delete", target, *options)
-            continue
-        # The StatefulSet owns its claims as it owns its pods, so Kubernetes would delete both.
+    kubectl = replace(kubectl, timeout_s=objects.TIMEOUT_S)
+    for one in filter(_owns_claims, unused):
+        # Kubernetes would delete the StatefulSet's claims together with its pods.
+        there = replace(kubectl, namespace=objects.key(one).namespace)
         pods = ",".join(f"{key}={value}" for key, value in one["spec"]["selector"]["matchLabels"].items())
-        there.run("delete", target, "--cascade=orphan", *options)
+        there.run("delete", f"statefulset/{objects.key(one).name}", "--cascade=orphan", *options)
         there.run("delete", "pods", f"--selector={pods}", *options)
+    if items := [one for one in unused if not _owns_claims(one)]:
+        listed = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+        kubectl.run("delete", "--filename=-", *options, stdin=listed)
+
+
+def _owns_claims(one: Object) -> bool:
+    retention = one.get("spec", {}).get("persistentVolumeClaimRetentionPolicy", {})
+    return bool(retention.get("whenDeleted") == "Delete")
 
 
 def _applied_files(kubectl: Kubectl, settings: Settings) -> Mapping[str, str]:

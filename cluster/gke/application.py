@@ -1,4 +1,4 @@
-"""Reaches the demo application on GKE. It has no login, so it gets no load balancer and needs `kubectl port-forward`."""
+"""Reaches the demo application on GKE by `kubectl port-forward`. It has no login, so it gets no load balancer."""
 
 import re
 import select

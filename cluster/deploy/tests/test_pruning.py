@@ -114,7 +114,7 @@ def test_a_stateful_set_does_not_take_its_claims_along():
     lines = []
     delete(Kubectl(("true",), log=lines.append), [live("StatefulSet", "postgres-reader") | {"spec": spec}])
     assert [line.partition(" delete ")[2] for line in lines] == [
-        "StatefulSet.apps/postgres-reader --cascade=orphan --ignore-not-found",
+        "statefulset/postgres-reader --cascade=orphan --ignore-not-found",
         "pods --selector=a=b --ignore-not-found",
     ]
 
