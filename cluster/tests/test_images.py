@@ -43,7 +43,10 @@ def test_an_image_without_a_dockerfile_target_is_rejected() -> None:
 
 def test_the_committed_manifests_name_only_our_images() -> None:
     names = manifests.image_names(manifests.documents(Path(__file__).parents[2] / "dist"))
-    assert set(publish.references(names, None)) == set(builder.INPUTS)
+    assert set(publish.references(names, None)) == set(builder.INPUTS) - {"todo"}
+    assert set(
+        publish.references(publish._names(Settings(root=Path(__file__).parents[2], cache=Path())), None)
+    ) == set(builder.INPUTS)
 
 
 def test_only_nodes_that_lack_an_image_get_it() -> None:

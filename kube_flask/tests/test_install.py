@@ -54,7 +54,8 @@ import app, cluster, cdk8s, synth.load
 assert app.MINE and cluster.MINE and synth.MINE and synth.load.MINE
 root = cdk8s.App()
 chart = cdk8s.Chart(root, "all")
-TodoApp(chart, "todo", PostgresCluster(chart, "database", {}))
+assert TodoApp
+PostgresCluster(chart, "database", {})
 root.synth()
 """
 

@@ -10,7 +10,8 @@ from synth.tests.platform import Platform
 @pytest.fixture(scope="module")
 def autopilot(tmp_path_factory):
     settings = load(
-        "autopilot", sets=["postgres.readers=1", "monitoring.exporter=true", "backup.kind=volume"]
+        "autopilot",
+        sets=["todo.enabled=true", "postgres.readers=1", "monitoring.exporter=true", "backup.kind=volume"],
     )
     return Platform.written(settings, tmp_path_factory.mktemp("autopilot") / "out")
 

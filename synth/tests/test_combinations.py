@@ -15,9 +15,13 @@ IN_ONE_ZONE = {"node_selector": {"topology.kubernetes.io/zone": "a"}}
     [
         ({"todo.enabled": False, "todo.workers": 1}, "todo.workers has no effect", {"todo.enabled": True}),
         ({"min_zones": 3, "postgres.pods": IN_ONE_ZONE}, "instances stay Pending", {"min_zones": 1}),
-        ({"todo.node_port": 30001}, "todo.node_port has no effect", {"todo.service_type": "NodePort"}),
         (
-            {"todo.external_traffic": "Local"},
+            {"todo.enabled": True, "todo.node_port": 30001},
+            "todo.node_port has no effect",
+            {"todo.service_type": "NodePort"},
+        ),
+        (
+            {"todo.enabled": True, "todo.external_traffic": "Local"},
             "todo.external_traffic has no",
             {"todo.service_type": "NodePort"},
         ),
@@ -66,7 +70,7 @@ def test_a_preset_does_not_force_its_load_balancer_class():
 
 
 def test_the_demo_application_keeps_access_to_its_database():
-    values = {"databases": {"todo": {"owner": "other"}}}
+    values = {"todo.enabled": True, "databases": {"todo": {"owner": "other"}}}
     with pytest.raises(UsageError, match=r"databases\.todo\.owner takes the demo application's database"):
         from_mapping(values)
     assert from_mapping(values | {"todo.enabled": False}).databases["todo"].owner == "other"

@@ -39,8 +39,8 @@ def test_dist_has_one_file_per_chart(release: Platform) -> None:
     from synth.constructs.charts import CHARTS
 
     charts = [f"{index:04}-{name}.k8s.yaml" for index, (name, _) in enumerate(CHARTS)]
-    # The last two charts are empty by default.
-    assert NAMES == sorted(release.files) == charts[:-2]
+    # The demo application's two charts and the last two are empty by default.
+    assert NAMES == sorted(release.files) == [*charts[:4], charts[6]]
 
 
 def test_dist_has_safe_timeouts_and_no_failpoints() -> None:

@@ -8,6 +8,7 @@ from synth.settings import Settings, SettingsError
 from synth.settings.load import UsageError, load
 from synth.settings.monitoring import Monitoring
 from synth.settings.network import Network
+from synth.settings.patch_rules import patched
 from synth.settings.pgpool import Pgpool
 from synth.settings.reachability import require_reachable
 
@@ -58,6 +59,7 @@ def test_a_load_balancer_reaches_the_client_ports_of_the_poolers_only():
 @pytest.mark.parametrize(
     ("sets", "message"),
     [
+        (["pgpool.service_type=LoadBalancer"], r"needs pgpool\.source_ranges; .* \[0\.0\.0\.0/0\]"),
         ([f"pgpool.source_ranges={OFFICE}"], "no effect while service_type is ClusterIP"),
         (
             ["pgpool.service_type=NodePort", "pgpool.load_balancer_class=a"],
@@ -72,10 +74,16 @@ def test_invalid_settings_are_refused(sets, message):
         load(sets=sets)
 
 
+def test_a_patch_cannot_remove_the_source_ranges():
+    service = {"kind": "Service", "metadata": {}, "spec": {"loadBalancerSourceRanges": [OFFICE]}}
+    with pytest.raises(SettingsError, match=r"use pgpool\.source_ranges"):
+        patched(service, "Service/pgpool-external", {"spec": {"loadBalancerSourceRanges": None}})
+
+
 @pytest.mark.parametrize(
     ("pool", "monitoring", "message", "fix"),
     [
-        ({"service_type": "LoadBalancer"}, {}, "clients' CIDR range", {"clients": (OFFICE,)}),
+        ({"service_type": "NodePort"}, {}, "clients' CIDR range", {"clients": (OFFICE,)}),
         (BALANCED | {"external_traffic": "Cluster"}, {}, "nodes' CIDR range", {"clients": ("10.0.0.0/8",)}),
         (BALANCED, {"pod_monitor": True}, "network.monitoring", {"monitoring": ("prometheus",)}),
     ],

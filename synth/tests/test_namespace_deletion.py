@@ -1,4 +1,6 @@
-"""The second guard of the Namespace, which outlives the first `kubectl delete -f`."""
+"""The second guard of the Namespace, which outlives every `kubectl delete -f`."""
+
+from synth.settings.prune_protection import NO_PRUNING
 
 NAME = "kube-flask-keeps-data"
 
@@ -8,6 +10,12 @@ def test_the_policy_denies_deleting_the_webhook_configuration_before_it_is_delet
     assert kinds[0] == "ValidatingWebhookConfiguration"
     _, rule = release.one("ValidatingAdmissionPolicy", NAME)["spec"]["matchConstraints"]["resourceRules"]
     assert (rule["resources"], rule["resourceNames"]) == (["validatingwebhookconfigurations"], [NAME])
+
+
+def test_a_finalizer_keeps_the_webhook_configuration_and_no_tool_waits_for_it(release):
+    metadata = release.one("ValidatingWebhookConfiguration", NAME)["metadata"]
+    assert metadata["finalizers"] == ["kube-flask/keeps-data"]
+    assert metadata["annotations"].items() >= NO_PRUNING.items()
 
 
 def test_the_webhook_concerns_only_the_deletion_of_its_own_namespace(release):

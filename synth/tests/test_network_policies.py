@@ -129,7 +129,7 @@ def test_changing_the_sources_restarts_no_pod(closed: Platform, named: Platform)
 
 
 def test_none_writes_no_file() -> None:
-    assert max(synthesized("network.policies=none").files) == "0005-todo.k8s.yaml"
+    assert max(synthesized("network.policies=none").files) == "0003-pgpool.k8s.yaml"
 
 
 def test_the_file_keeps_its_number_without_the_application() -> None:

@@ -156,12 +156,12 @@ def test_a_failure_during_synthesis_keeps_the_old_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from synth import output
-    from synth.constructs import todo_app
+    from synth.constructs import postgres_cluster
 
     def broken(*_: object) -> None:
         raise RuntimeError("half way")
 
-    monkeypatch.setitem(todo_app.PARTS, "todo", broken)
+    monkeypatch.setitem(postgres_cluster.PARTS, "network", broken)
     (tmp_path / "0000-namespace.k8s.yaml").write_text("old")
     with pytest.raises(RuntimeError, match="half way"):
         output.write(Settings(), tmp_path)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 from chaos.checkers.verdict import Finding, Verdict
@@ -10,7 +11,11 @@ from chaos.mutants.table import MUTANTS, Document, changed
 from cluster.manifests import documents
 
 ROOT = Path(__file__).parents[3]
-ORIGINAL: list[Document] = documents(ROOT / "dist")
+DIST = documents(ROOT / "dist")
+[POOLERS] = (one for one in DIST if one["kind"] == "Deployment")
+DEMO = json.loads(json.dumps(POOLERS).replace('"pgpool"', '"todo"'))
+"""A stand-in for the demo application, which some mutants change and dist/ lacks."""
+ORIGINAL: list[Document] = [*DIST, DEMO]
 
 
 def of(mutant: str) -> list[Document]:

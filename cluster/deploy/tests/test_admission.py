@@ -9,6 +9,7 @@ from cluster.deploy.tests.test_preflight import POSTGRES, WANTED
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations.pod_dry_run import pod_of
 
+POOLERS = Key("Deployment", "pgpool", "kube-flask")
 QUOTA = "exceeded quota: q, requested: {}, used: {}, limited: {}"
 KYVERNO = 'admission webhook "validate.kyverno.svc-fail" denied the request: '
 
@@ -82,13 +83,13 @@ def answering(stderr):
 
 def test_workloads_with_the_same_refusal_share_a_line_without_kubectls_preamble():
     stderr = 'Warning: a\nError from server (Forbidden): error when creating "STDIN": pods "a-x" is forbidden: no\n way'
-    workloads = [one for one in WANTED if one["kind"] == "Deployment"]
+    workloads = [by_key(WANTED)[one] for one in (POSTGRES, POOLERS)]
     [problem] = check(answering(stderr), workloads, by_key(workloads))
-    assert problem.what == "the cluster refuses new pods of Deployment/pgpool, Deployment/todo: no way"
+    assert problem.what == "the cluster refuses new pods of StatefulSet/postgres, Deployment/pgpool: no way"
 
 
 @pytest.mark.parametrize(
-    ("workload", "is_note"), [(POSTGRES, True), (Key("Deployment", "todo", "kube-flask"), False)]
+    ("workload", "is_note"), [(POSTGRES, True), (Key("StatefulSet", "backup", "kube-flask"), False)]
 )
 def test_a_refusal_that_names_the_account_is_doubted_only_if_the_pod_lacked_its_own(workload, is_note):
     vault = answering("Error from server: failed to find service account volume mount")

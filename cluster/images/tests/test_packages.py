@@ -29,7 +29,9 @@ def settings_from(*words: str) -> Settings:
 
 def test_settings_come_from_a_file_and_the_command_line(tmp_path: Path) -> None:
     file = tmp_path / "my.yaml"
-    file.write_text(f"postgres: {{packages: [{VECTOR}]}}\nimages: {{registry: corp/db, tag: v1}}\n")
+    file.write_text(
+        f"postgres: {{packages: [{VECTOR}]}}\nimages: {{registry: corp/db, tag: v1}}\ntodo: {{enabled: true}}"
+    )
     args = parser().parse_args(["images", "--settings", str(file), "--set", "images.tag.todo=v2"])
     found = _with_image_settings(args, replace(PLAIN, files=(file,)))
     assert found.packages == (VECTOR,)
