@@ -25,6 +25,7 @@ SETTINGS = {
     "tls": {"mode": "require"},
     "backup": {"kind": "volume"},
     "postgres": {"readers": 1},
+    "todo": {"enabled": True},
     "network": {"policies": "all", "clients": ["front"], "monitoring": ["watch"]},
     "monitoring": {"pod_monitor": True, "alerts": True, "dashboard": True},
     "patches": {

@@ -6,6 +6,8 @@ import pytest
 from cluster import manifests
 from cluster.images import builder, publish
 from cluster.kind import load_images
+from cluster.offline.sources import Source
+from cluster.settings import Settings
 from cluster.shell import StepFailed
 from cluster.volumes import size_change_error
 
@@ -41,12 +43,13 @@ def test_an_image_without_a_dockerfile_target_is_rejected() -> None:
         publish.references(["nginx:1"], None)
 
 
-def test_the_committed_manifests_name_only_our_images() -> None:
+def test_the_committed_manifests_name_only_our_images(tmp_path: Path) -> None:
     names = manifests.image_names(manifests.documents(Path(__file__).parents[2] / "dist"))
     assert set(publish.references(names, None)) == set(builder.INPUTS) - {"todo"}
-    assert set(
-        publish.references(publish._names(Settings(root=Path(__file__).parents[2], cache=Path())), None)
-    ) == set(builder.INPUTS)
+    built = publish.named(
+        Settings(root=Path(__file__).parents[2], cache=tmp_path), Source("pull", ""), None, "release"
+    )
+    assert set(built) == set(builder.INPUTS)
 
 
 def test_only_nodes_that_lack_an_image_get_it() -> None:
