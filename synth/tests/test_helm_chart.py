@@ -32,7 +32,7 @@ def test_a_chart_is_rewritten_without_stale_files_or_a_namespace(tmp_path, monke
         ["--format=helm", "--set=name=shop", "--set=namespace=web"],
         tmp_path / "charts/shop-kube-flask",
     )
-    assert main(options) == 0
+    assert main([*options, "--set=todo.enabled=true"]) == 0
     assert "images.registry is not set" in capsys.readouterr().err
     assert main([*options, "--set=todo.enabled=false", "--set=images.registry=registry.example/db"]) == 0
     assert "images.registry is not set" not in capsys.readouterr().err

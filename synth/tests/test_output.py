@@ -83,7 +83,7 @@ def test_writes_to_cdk8s_outdir_and_removes_only_its_own_stale_files(synth: Synt
 def test_every_file_is_removed_when_its_settings_are_gone(
     synth: Synth, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    sets = "databases.shop=", "roles.shop.namespaces=web", "monitoring.alerts=true"
+    sets = "todo.enabled=true", "databases.shop=", "roles.shop.namespaces=web", "monitoring.alerts=true"
     done = synth("--out", str(tmp_path), *(f"--set={one}" for one in sets))
     assert len(list(tmp_path.iterdir())) == len(FILES), done.stderr
     request.getfixturevalue("built")
