@@ -141,10 +141,11 @@ def test_sessions_shows_who_fills_pgbouncer(target: KindTarget, on_call: OnCall,
 
 
 def test_the_commands_work_when_superusers_have_taken_the_reserved_slots_too(
-    target: KindTarget, kubectl: Kubectl, on_call: OnCall, held: ExitStack, measured: Measured
+    target: KindTarget, on_call: OnCall, held: ExitStack, measured: Measured
 ) -> None:
     before = primary(target)
-    login = {"user": "postgres", "password": kubectl.secret("kube-flask")["postgres-password"]}
+    superuser = target.superuser_login()
+    login = {"user": superuser.user, "password": superuser.password}
     sessions = fill(held, target, target.access.clients.of(before.name), "too many clients", **login)
 
     assert re.match(

@@ -20,6 +20,7 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import CONNECT_S, log_in, pgpool_endpoints, primary, psql
+from e2e.support.tls_proxy import tls_proxy
 from ha.databases.scram import challenge
 
 NAME = "orders"
@@ -199,7 +200,8 @@ def test_a_random_seed_does_not_leak_to_the_next_client(target: KindTarget) -> N
 def test_a_fragmented_message_is_reassembled(target: KindTarget, begun: int) -> None:
     sync, query = b"S\0\0\0\4", b"Q\0\0\0\x13SELECT 'whole'\0"
     with (
-        closing(connected(target, sslmode="disable")) as conn,
+        tls_proxy(target.access.clients.addresses.pool) as (proxy, _),
+        closing(log_in(target, proxy, NAME, sslmode="disable")) as conn,
         socket.socket(fileno=os.dup(conn.fileno())) as raw,
     ):
         raw.settimeout(CONNECT_S)

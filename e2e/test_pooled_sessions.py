@@ -4,7 +4,6 @@ A pooler is a pod that runs pgpool and PgBouncer.
 """
 
 import json
-import select
 import socket
 import struct
 import uuid
@@ -18,14 +17,12 @@ import pytest
 from psycopg2 import errors
 from psycopg2.extensions import connection
 
-from chaos.clients.postgres import Endpoint
 from chaos.targets.kind import KindTarget
 from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared
 from e2e.support.documented import APPLY_STEPS
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import (
-    CONNECT_S,
     PID,
     log_in,
     pgbouncer_endpoints,
@@ -35,6 +32,7 @@ from e2e.support.platform import (
     query,
     switch_over,
 )
+from e2e.support.tls_proxy import tls_proxy
 from e2e.support.waiting import eventually
 from ha.tests.local_postgres import rows as execute
 
@@ -229,38 +227,26 @@ def test_a_role_created_with_sql_can_log_in_and_change_its_password(
         assert execute(session, WHO) == [(ROLE, False)]
 
 
-def relay(listener: socket.socket, endpoint: Endpoint, received: bytearray) -> None:
-    """Proxy one connection and capture the pooler's responses, because psycopg2 does not expose the cancel key."""
-    with (
-        listener.accept()[0] as near,
-        socket.create_connection((endpoint.host, endpoint.port), CONNECT_S) as far,
-    ):
-        while readable := select.select([near, far], [], [], 2 * SLEEP_S)[0]:
-            if not (data := readable[0].recv(4096)):
-                return
-            if readable[0] is far:
-                received += data
-            (near if readable[0] is far else far).sendall(data)
-
-
 def test_a_cancel_request_sent_to_the_other_pooler_is_forwarded(target: KindTarget) -> None:
     one, other, *_ = pgbouncer_endpoints(target).values()
-    received, sleeps = bytearray(), f"SELECT pg_sleep({SLEEP_S})"
+    sleeps = f"SELECT pg_sleep({SLEEP_S})"
     runs = "SELECT pid FROM pg_stat_activity WHERE query = %s AND state = 'active'"
-    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
-        listener.settimeout(CONNECT_S)
-        threads.submit(relay, listener, one, received)
-        with closing(log_in(target, Endpoint(*listener.getsockname()), NAME)) as session:
-            sleeping = threads.submit(execute, session, sleeps)
-            eventually(lambda: query(target, one, NAME, runs, sleeps), bool, within=SLEEP_S)
-            with socket.create_connection((other.host, other.port), SLEEP_S) as line:
-                line.sendall(CANCEL + received.partition(KEY)[2][:8])
-                # Wait for the close, as libpq does. PgBouncer drops the request if its sender disconnects first.
-                with suppress(ConnectionResetError):
-                    line.recv(1)
-            with pytest.raises(errors.QueryCanceled):
-                sleeping.result()
-            assert execute(session, WHO) == [("todo", False)]
+    # psycopg2 does not expose the cancel key. A cancel request needs no TLS.
+    with (
+        tls_proxy(one) as (proxy, received),
+        ThreadPoolExecutor() as threads,
+        closing(log_in(target, proxy, NAME, sslmode="disable")) as session,
+    ):
+        sleeping = threads.submit(execute, session, sleeps)
+        eventually(lambda: query(target, one, NAME, runs, sleeps), bool, within=SLEEP_S)
+        with socket.create_connection((other.host, other.port), SLEEP_S) as line:
+            line.sendall(CANCEL + received.partition(KEY)[2][:8])
+            # Wait for the close, as libpq does. PgBouncer drops the request if its sender disconnects first.
+            with suppress(ConnectionResetError):
+                line.recv(1)
+        with pytest.raises(errors.QueryCanceled):
+            sleeping.result()
+        assert execute(session, WHO) == [("todo", False)]
 
 
 @pytest.fixture(scope="module")

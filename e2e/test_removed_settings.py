@@ -1,4 +1,4 @@
-"""The effect of a removed setting is gone, or `kube-flask status` prints the command that removes it."""
+"""The effect of a removed setting is gone, or after `kubectl apply`, `kube-flask status` says how to remove it."""
 
 import base64
 import json
@@ -60,7 +60,7 @@ OBJECTS = {
     "read replica's volume": (NAMESPACE, "persistentvolumeclaim/data-postgres-reader-0"),
     "forwarders": (NAMESPACE, "deployment/move-forwarder"),
 }
-"""The effects that last until the user deletes an object."""
+"""The effects that last until an object is deleted."""
 EVERY = {"parameter", "parameter read at start", "site", "move", *ENTRIES, *OBJECTS}
 
 
@@ -128,13 +128,15 @@ def test_the_effect_is_gone_or_the_status_says_how_to_remove_it(other: OtherDepl
     assert ("postgres-reader-0" in status, LEFT in status) == (True, False), status
 
     apply(other, method, AFTER)
-    wait_for(other, set(OBJECTS))
+    kept = {"read replica's volume"} if method == "deploy" else set()
+    wait_for(other, kept or set(OBJECTS))
     status = healthy_status(other)
     assert "database stock: `move` was removed before its switch" in status
+    assert (LEFT in status) == (method == "kubectl"), status
     for command in (line for line in status.splitlines() if line.startswith("    kubectl ")):
         other.follow(command)
 
-    wait_for(other, set())
+    wait_for(other, kept)
     assert LEFT not in healthy_status(other)
     assert other.kubectl("get", "secret/db-shop", f"--namespace={other.namespace}-api")
     assert other("get", "service/mine")

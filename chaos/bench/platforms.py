@@ -84,7 +84,7 @@ class Platform(KubernetesTarget):
     @property
     def login(self) -> Login:
         """The login of all measured clients. It requires TLS, and pgpool routes it to the primary."""
-        return replace(self.clients, sslmode="require").login("todo-rw")
+        return self.clients.login("todo-rw")
 
     def workload_kinds(self) -> Mapping[str, str]:
         return {WORKLOAD: "inserts through the platform's Service, a new TLS connection each", **APPLICATION}
@@ -187,7 +187,7 @@ class Patroni(Platform):
         self.control, self.version, self._ours = control, version, ours
         direct = {member: Endpoint(host, port) for member, port in PATRONI_PORTS.items()}
         addresses = Addresses(direct, Endpoint(host, SERVICE_PORT), None)
-        self._clients = Clients(addresses, password, Role("postgres", "postgres"), sslmode="require")
+        self._clients = Clients(addresses, password, Role("postgres", "postgres"))
         self._monitor = Monitor(host, list(direct), self._clients.login(), FIRST_PORT)
 
     @property

@@ -7,7 +7,6 @@ The target is entered while its `with` block runs.
 
 from __future__ import annotations
 
-import json
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -217,8 +216,6 @@ class KindTarget(KubernetesTarget):
             todo = secrets[TODO.key] if self.has_application else ""
             where = addresses(entry.host, members, entry.todo_port)
             clients = Clients(where, password_of(self._role, kube), self._role, todo)
-            agent_settings = json.loads(applied(folder(self._settings))["ha.json"])
-            clients.sslmode = "require" if agent_settings.get("tls") == {"mode": "require"} else "disable"
             self.writer = clients.login() if self._role != TODO else None
             ports = NodePorts(kube, members)
             stack.callback(_delete_node_ports, kube)

@@ -13,6 +13,7 @@ from rich.console import Console
 from cluster import manifests
 from cluster.deploy import admission, changes, downgrade, images, objects, preflight, pruning, readiness
 from cluster.deploy.objects import Object
+from cluster.deploy.refused_sessions import check as check_sessions
 from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import contexts, status
 from cluster.operations.diagnosis import Problem
@@ -153,6 +154,10 @@ class Deployment:
         for line in filter(None, lines):
             shell.announce(line)
         _report_or_stop(shell, refused, "the cluster would refuse some pods")
+        if found.restarted:
+            kubectl = self.installation.kubectl(shell, log_output=False)
+            locked_out = check_sessions(kubectl, self.installation, self.platform)
+            _report_or_stop(shell, locked_out, "the new settings would lock clients out")
         return str(found)
 
     def _with_deletions(self, found: changes.Changes) -> changes.Changes:

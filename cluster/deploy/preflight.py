@@ -41,7 +41,7 @@ class Facts:
     """The missing Secrets whose values only the running pods may still have."""
     proxy: ServiceProxy = field(default_factory=ServiceProxy)
     certificates: Mapping[str, str] = field(default_factory=dict)
-    """`ca.crt` and `tls.crt` of `tls.secret`, if the pods verify them and the user may read them."""
+    """`ca.crt` and `tls.crt` of `tls.secret`, if the user may read them."""
     previous_passphrase: str = ""
     """The Secret with which the bucket's backups were made, if it exists and the settings name another."""
     is_passphrase_changed: bool = False
@@ -104,7 +104,7 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         _nodes(facts.nodes, settings),
         poolers.node_local_problem(settings, _minor(facts.version), _pooler_nodes(facts, settings)),
         poolers.proxy_problem(settings, facts.proxy),
-        trusted_ca.problem(settings.tls.secret, facts.certificates),
+        trusted_ca.problem(settings.tls.secret, facts.certificates, trusted_ca.internal_names(settings)),
         *poolers.changed_addresses(settings, own),
         *(_storage(facts, one) for one in applied if objects.key(one) not in facts.live),
         _retained_scratch(facts, settings),
@@ -315,7 +315,7 @@ def _is_absent(kubectl: Kubectl, one: Key) -> bool:
 def _certificates(kubectl: Kubectl, settings: Settings, absent: Sequence[Key]) -> dict[str, str]:
     """Read the certificates of the user's Secret, but not its private key."""
     secret = Key("Secret", settings.tls.secret, settings.namespace)
-    if settings.tls.mode != "require" or not secret.name or secret in absent:
+    if not secret.name or secret in absent:
         return {}
     where = secret.name, f"--namespace={secret.namespace}"
     output = r"--output=jsonpath={.data.ca\.crt},{.data.tls\.crt}"

@@ -12,7 +12,13 @@ from synth.settings.load import load
 from synth.tests.platform import Doc, Platform
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "security.md").read_text()
-EVERYTHING = ["databases.shop=", "postgres.readers=1", "monitoring.exporter=true", "tls.mode=require"]
+EVERYTHING = [
+    "todo.enabled=true",
+    "databases.shop=",
+    "postgres.readers=1",
+    "monitoring.exporter=true",
+    "tls.mode=require",
+]
 REPOSITORIES = (
     ["backup.kind=volume", "backup.max_size=1Ti", "storage.max_size=1Ti"],
     [

@@ -127,9 +127,9 @@ class Runner:
         )
         variables = f"PGPASSWORD=$(cat) PG_TEST_TIMEOUT_DEFAULT={STEP_S}"
         if suite is ISOLATION:
-            # Disable TLS, because one isolation test expects the message that libpq gives when a non-TLS connection
-            # closes.
-            variables += " PGSSLMODE=disable"
+            # One test expects the message that libpq gives when a connection without TLS closes.
+            closed = "/^server closed the connection unexpectedly$/,+2c SSL connection has been closed unexpectedly"
+            self.shell(f"sed -i '{closed}' {folder}/expected/temp-schema-cleanup.out")
         # The test runner exits with 1 when a test's output differs.
         output = self.shell(f"cd {folder}; {variables} {command} || test $? = 1", self.password.encode())
         ran = re.findall(r"^(?:not )?ok +\d+ +[-+] (\S+)", output, re.MULTILINE)

@@ -3,6 +3,7 @@
 With `roles.NAME.secret_name`, those namespaces and the agent's own get a copy under that name too.
 The copy is created by server-side apply, whose URL names the object, so that RBAC can limit `create` to that name.
 Its owner is the Role that grants this right. Kubernetes therefore deletes the copy when that Role is deleted or pruned.
+Where the Role outlasts the setting, as after `kubectl apply`, the agent empties the copy.
 """
 
 from __future__ import annotations
@@ -11,19 +12,22 @@ import base64
 import http.client
 import json
 import logging
+import math
 import time
-from collections.abc import Callable, Mapping
+import urllib.parse
+from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
 
-from ha.databases.declared import Role
+from ha.databases.declared import Declared, Role
+from ha.databases.pending_statements import Catalog, Change, Item
 from ha.databases.role_secrets import KEY, Problems
 from ha.databases.tls_keys import CA_KEYS, SSLMODE, ca_keys
 from ha.net.kubernetes import COPY_OF, PART_OF, ApiError, KubernetesApi
 
-__all__ = ["OtherNamespaces", "SecretCopies", "may_write"]
+__all__ = ["OtherNamespaces", "SecretCopies", "copy_records", "former_copies", "may_write"]
 
 log = logging.getLogger("ha.declared")
 LOGIN, OWNER = "kube-flask/login", "kube-flask/owner"
@@ -34,6 +38,11 @@ Values = Mapping[str, bytes]
 Manifest = Mapping[str, Any]
 Place = tuple[str, str]
 """A copy's namespace and name."""
+COPY = "copy"
+"""The kind of item for a Secret that was copied to the namespace `part`.
+
+The record is never deleted, because another site may still have to empty its own copy.
+"""
 
 
 class OtherNamespaces(KubernetesApi):
@@ -88,6 +97,28 @@ def may_write(existing: Manifest, source: str, password: bytes) -> bool:
     return is_labelled and is_current and not metadata.get("ownerReferences")
 
 
+def copy_records(declared: Declared, seen: Catalog) -> list[Change]:
+    """Return the records that let any later primary find the copies in other namespaces."""
+    items = (Item(COPY, name, namespace) for namespace, name in sorted(_elsewhere(declared)))
+    return [Change(item, {}) for item in items if item not in seen.applied]
+
+
+def former_copies(declared: Declared, seen: Catalog) -> set[Place]:
+    """Return the copies in other namespaces that the settings no longer name."""
+    recorded = {(item.part, item.name) for item in seen.applied if item.kind == COPY}
+    return set() if declared.is_default else recorded - _elsewhere(declared)
+
+
+def _elsewhere(declared: Declared) -> set[Place]:
+    return {
+        (namespace, name)
+        for role in declared.roles.values()
+        for namespace in role.namespaces
+        for name in (role.secret, role.secret_name)
+        if name
+    }
+
+
 class SecretCopies:
     """Updates the copies. Only the primary's agent calls it, after it has read the roles' Secrets."""
 
@@ -99,28 +130,43 @@ class SecretCopies:
     ) -> None:
         self._api, self._others, self._clock = api, others or OtherNamespaces(), clock
         self._attempts: dict[tuple[str, Place], Attempt] = {}
+        self._emptied: dict[Place, Attempt] = {}
         self.problems = Problems()
         self.owner: Callable[[], str] = str
         """Returns the installation's ID, or "" if the installation is a copy and must write no Secret elsewhere."""
 
     def forget(self) -> None:
         """Check every copy at the next refresh, because another primary may have written it."""
-        self._attempts = {}
+        self._attempts, self._emptied = {}, {}
 
-    def refresh(self, roles: Mapping[str, Role], secrets: Mapping[str, Values]) -> None:
-        """Update the copies whose source has changed or whose check is due. `secrets` has the sources by role."""
-        roles = roles if self.owner() else {}
+    def refresh(
+        self, roles: Mapping[str, Role], secrets: Mapping[str, Values], former: Collection[Place] = ()
+    ) -> None:
+        """Update the copies whose source has changed or whose check is due, and empty the `former` ones.
+
+        `secrets` has the sources by role.
+        """
+        roles, former = (roles, former) if self.owner() else ({}, ())
+        self._emptied = {place: last for place, last in self._emptied.items() if place in former}
         try:
             wanted = {(name, place) for name, role in roles.items() for place in self._places(role)}
             self._attempts = {copy: last for copy, last in self._attempts.items() if copy in wanted}
             for name in sorted({name for name, _ in wanted}):
                 self._refresh_role(name, roles, secrets)
+            for place in sorted(former):
+                self._retire(place)
         except ApiError as error:
             log.debug("the copies of Secrets stay as they are: %s", error)
         self.problems.now(
             {
                 f"{secret} in {namespace}": f"role {name}: cannot update its Secret in {namespace}: {last.why}"
                 for (name, (namespace, secret)), last in self._attempts.items()
+                if last.why
+            }
+            | {
+                f"{secret} in {namespace}": f"secret {namespace}/{secret}: it is no longer in the settings, and "
+                f"cannot be emptied: {last.why}; delete it"
+                for (namespace, secret), last in self._emptied.items()
                 if last.why
             }
         )
@@ -171,8 +217,7 @@ class SecretCopies:
         Return None while the name belongs to a Secret that serves the application as well, such as a Helm chart's.
         """
         own, (namespace, name) = self._others.own, place
-        path = f"/api/v1/namespaces/{namespace}/secrets/{name}"
-        source, existing = f"{own}/{name}", self._existing(path)
+        source, existing = f"{own}/{name}", self._existing(_path(place))
         if existing and not may_write(existing, source, values[KEY]):
             if name == role.secret:
                 return f"another Secret named {name} is there; delete it, or remove {namespace} from the settings"
@@ -190,19 +235,52 @@ class SecretCopies:
             why = f"your own keys are left out until you add them to the copy, with any value: {left_out}"
         if is_delivered and data.items() <= before.items():
             return why
+        self._write(place, login, data, existing)
+        if not data.items() <= before.items():
+            log.info("secret %s/%s: has the credentials of the role %s", namespace, name, login)
+        return why
+
+    def _retire(self, place: Place) -> None:
+        """Empty a former copy once, or again later if that is refused. Raises ApiError if the API server is down."""
+        if (last := self._emptied.get(place)) and self._clock() < last.again_at:
+            return
+        try:
+            self._empty(place)
+            self._emptied[place] = Attempt({}, math.inf)
+        except ApiError as error:
+            self._emptied[place] = Attempt({}, self._clock() + AGAIN_S, _refusal(error))
+
+    def _empty(self, place: Place) -> None:
+        namespace, name = place
+        try:
+            existing = self._existing(_path(place))
+        except ApiError as error:
+            # The right ends with the Role, whose deletion also deletes the copy.
+            if error.status == HTTPStatus.FORBIDDEN:
+                return
+            raise
+        annotations = existing.get("metadata", {}).get("annotations") or {}
+        values = {key: base64.b64decode(text or "") for key, text in (existing.get("data") or {}).items()}
+        if annotations.get(COPY_OF) != f"{self._others.own}/{name}" or not (password := values.get(KEY)):
+            return
+        # The apply removes the keys that only the agent has written. Others with the password must be overwritten.
+        forms = password, urllib.parse.quote(password, safe="").encode()
+        data = {key: "" for key, value in values.items() if any(one in value for one in forms)}
+        self._write(place, annotations.get(LOGIN, ""), data, existing)
+        log.info("secret %s/%s: emptied, because the settings no longer name it", namespace, name)
+
+    def _write(self, place: Place, login: str, data: Mapping[str, str], existing: Manifest) -> None:
+        own, (namespace, name) = self._others.own, place
         owner = self._others.request(
             f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/roles/{own}.{name}"
         )
-        manifest = _manifest(name, {COPY_OF: source, LOGIN: login, OWNER: self.owner()}, owner, data)
+        manifest = _manifest(name, {COPY_OF: f"{own}/{name}", LOGIN: login, OWNER: self.owner()}, owner, data)
         # Without `force`, a Secret that has appeared since the check is a conflict. With it, the version is compared.
         if existing:
             manifest["metadata"]["resourceVersion"] = existing["metadata"]["resourceVersion"]
         self._others.request(
-            f"{path}?fieldManager=kube-flask-agent{'&force=true' * bool(existing)}", manifest
+            f"{_path(place)}?fieldManager=kube-flask-agent{'&force=true' * bool(existing)}", manifest
         )
-        if not data.items() <= before.items():
-            log.info("secret %s/%s: has the credentials of the role %s", namespace, name, login)
-        return why
 
     def _existing(self, path: str) -> Manifest:
         try:
@@ -211,6 +289,10 @@ class SecretCopies:
             if error.status != HTTPStatus.NOT_FOUND:
                 raise
             return {}
+
+
+def _path(place: Place) -> str:
+    return "/api/v1/namespaces/{}/secrets/{}".format(*place)
 
 
 def _manifest(

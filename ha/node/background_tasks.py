@@ -247,6 +247,7 @@ class BackgroundTasks:
             PeriodicTask("upkeep", 1.0, upkeep.run_once, after=started),
             self._chore("parameters", follow.run_once, after=started),
             PeriodicTask("analyze", 5.0, analyze.start),
+            PeriodicTask("reindex", 5.0, instance.index_rebuild.start),
             PeriodicTask("vanished", 10.0, dead_clients.check),
             PeriodicTask(
                 "warnings", WARNINGS_POLL_S, instance.early_warnings.poll_shared_catalogs, after=started

@@ -118,7 +118,6 @@ def databases_json(settings: Settings) -> dict[str, Any]:
             "replication": one.role.replication,
             **({"twin_of": one.role.twin_of} if one.role.twin_of else {}),
             **({"access": access} if (access := one.role.granted_access) else {}),
-            **({"names_no_database": True} if one.names_no_database else {}),
             **({"namespaces": copies} if (copies := other_namespaces(settings, one)) else {}),
             **({"secret_name": second} if (second := second_name(settings, one)) else {}),
             **_secret_settings(settings, one),

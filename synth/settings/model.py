@@ -11,7 +11,16 @@ from typing import Annotated, Literal
 
 from synth.settings import derive, parameters, passphrase, pg_hba
 from synth.settings.backup import OBJECT_STORAGE, Backup, Restore, default_size
-from synth.settings.databases import Database, DatabaseName, Login, Role, RoleName, logins, validate_databases
+from synth.settings.databases import (
+    Database,
+    DatabaseName,
+    Login,
+    Role,
+    RoleName,
+    check_named_databases,
+    logins,
+    validate_databases,
+)
 from synth.settings.extensions import preload_error
 from synth.settings.failpoints import Failpoints
 from synth.settings.images import RELEASE, Images, Tags
@@ -153,6 +162,7 @@ class Settings:
         self.restore.check_purpose(self.copied_roles, self.client_addresses)
         self.monitoring.check(self.databases)
         validate_databases(self.all_databases, self.roles, self.postgres.packages, self.postgres.version)
+        check_named_databases(self._of_applications, self.roles)
         require_reachable(self.network, self.pgpool, self.monitoring)
         self.move.check(self.databases, self.logins)
         owners = {name: one.owner or name for name, one in self.databases.items()}

@@ -98,7 +98,7 @@ class TimingDict(TypedDict, total=False):
 
 
 class TlsDict(TypedDict, total=False):
-    mode: Literal["disable", "prefer", "require"]
+    mode: Literal["prefer", "require"]
     secret: str
     names: list[str] | tuple[str, ...]
     valid_min: int
@@ -232,6 +232,7 @@ class RestoreDict(TypedDict, total=False):
 
 MoveDict = TypedDict("MoveDict", {
     "from": str,
+    "ca": str,
     "secret": str,
     "secret_key": str,
     "databases": Mapping[str, str],

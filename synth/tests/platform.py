@@ -18,14 +18,16 @@ from synth.output import write
 from synth.settings import Settings
 from synth.settings.load import from_mapping, load
 
+DEMO = "todo.enabled=true"
 VARIANTS: dict[str, dict[str, Any]] = {
-    "release": {},
+    "demo": {"sets": [DEMO]},
     "kind": {"preset": "kind"},
     "single-node": {"preset": "single-node"},
-    "gke": {"preset": "gke"},
-    "five-nodes": {"sets": ["postgres.nodes=5", "pgpool.replicas=3"]},
+    "gke": {"preset": "gke", "sets": [DEMO]},
+    "five-nodes": {"sets": [DEMO, "postgres.nodes=5", "pgpool.replicas=3"]},
     "elsewhere": {
         "sets": [
+            DEMO,
             "namespace=shop",
             "secret=mine",
             "cluster_domain=corp.internal",
@@ -41,6 +43,7 @@ VARIANTS: dict[str, dict[str, Any]] = {
         ]
     },
 }
+"""These have the demo application, so that the tests of all pods cover it. The variant `release` has the defaults."""
 
 Doc = dict[str, Any]
 
@@ -100,7 +103,7 @@ class Platform:
     @classmethod
     def of(cls, variant: str, folder: Path) -> Platform:
         """Synthesize a variant, unless another worker of this test run already has."""
-        return cls.written(load(**VARIANTS[variant]), folder)
+        return cls.written(load(**({"release": {}} | VARIANTS)[variant]), folder)
 
     @classmethod
     def written(cls, settings: Settings, folder: Path) -> Platform:
@@ -136,10 +139,10 @@ class Platform:
 
 
 @cache
-def synthesized(*sets: str) -> Platform:
+def synthesized(*sets: str, preset: str | None = None) -> Platform:
     """Return the manifests for these `--set` values. That takes a second, so tests share them and change nothing."""
     with tempfile.TemporaryDirectory() as folder:
-        return Platform.written(load(sets=sets), Path(folder, "out"))
+        return Platform.written(load(preset, sets=sets), Path(folder, "out"))
 
 
 def config(platform: Platform) -> Doc:

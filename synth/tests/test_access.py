@@ -61,10 +61,41 @@ def parsed(settings):
 
 
 def test_none_gives_no_database_and_reaches_no_agent_as_a_level():
-    roles = {"report": {"access": {"shop": "none"}}, "two": {"twin_of": "report"}, "plain": {}}
+    roles = {"report": {"access": {"shop": "none"}}, "two": {"twin_of": "report"}}
     found = parsed(DATABASES | {"roles": roles}).roles
     assert (found["report"].access, found["report"].databases, found["two"].databases) == ({}, (), ())
-    assert [name for name, role in found.items() if role.names_no_database] == ["plain"]
+
+
+@pytest.mark.parametrize(
+    ("roles", "says"),
+    [
+        ({"report": {}}, r"`databases: \[blog, shop\]` keeps .*`access: \{blog: none\}`"),
+        ({"report": {"in": ["pg_read_all_data"]}, "two": {"twin_of": "report"}}, "gives it no database$"),
+        ({"report": {"in": ["shop"]}}, r"`databases: \[blog, shop\]` keeps"),
+        ({"report": {"databases": []}, "cdc": {"replication": True}, "x": {}}, "same applies to cdc, x$"),
+        ({"report": {"in": ["team"]}, "team": {"login": False}}, r"either; `access: \{blog: none\}` keeps"),
+    ],
+)
+def test_a_login_role_must_name_a_database(roles, says):
+    with pytest.raises(UsageError, match=rf"roles\.report\.databases .*is missing; .*{says}"):
+        parsed(DATABASES | {"todo": {"enabled": False}, "roles": roles})
+
+
+@pytest.mark.parametrize(
+    ("report", "team", "expected"),
+    [
+        ({"databases": ["blog", "shop"]}, {}, ("blog", "shop")),
+        ({"in": ["team"]}, {"access": {"shop": "read"}}, ("shop",)),
+        ({"in": ["team"]}, {"access": {"shop": "none"}}, ()),
+        ({"createdb": True}, {}, ()),
+    ],
+)
+def test_a_role_gets_only_the_databases_that_it_names(report, team, expected):
+    roles = {"report": report, "team": {"login": False, **team}}
+    assert (
+        parsed({"databases": DATABASES["databases"] | {"hr": {}}, "roles": roles}).roles["report"].databases
+        == expected
+    )
 
 
 def test_exclusions_reach_the_agents():
@@ -82,9 +113,6 @@ def test_an_exclusion_that_cannot_match_is_refused(name):
 @pytest.mark.parametrize(
     ("roles", "says"),
     [
-        ({"shop": {"namespaces": ["web"]}}, "without privileges .*the owner of the database shop is app"),
-        ({"payrol": {"namespaces": ["web"]}}, "without privileges .*did you mean payroll"),
-        ({"report": {}}, "may connect to every database; .*`none`"),
         ({"report": {"in": ["pg_write_all_data"], "access": {"shop": "read"}}}, "can write as a member"),
         (
             {"etl": {"access": {"shop": "write"}}, "report": {"in": ["etl"], "access": {"shop": "read"}}},
@@ -93,7 +121,7 @@ def test_an_exclusion_that_cannot_match_is_refused(name):
         ({"app": {"namespaces": [f"n{n}" for n in range(100)]}, "two": {"twin_of": "app"}}, ""),
         ({"report": {"in": ["payroll"], "access": {"shop": "read"}}}, ""),
         ({"report": {"in": ["app"], "access": {"shop": "write"}}}, ""),
-        ({"report": {"databases": ["shop"]}, "watcher": {"in": ["pg_monitor"]}}, ""),
+        ({"report": {"databases": ["shop"]}, "watcher": {"in": ["pg_monitor"], "databases": ["shop"]}}, ""),
     ],
 )
 def test_warnings(roles, says):

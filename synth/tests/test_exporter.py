@@ -49,7 +49,7 @@ def test_each_instance_has_an_exporter(with_exporter: Platform, name: str, serve
 
 def test_enabling_the_exporter_restarts_no_other_pod(release: Platform) -> None:
     after = synthesized(ON)
-    for kind, name in (("StatefulSet", "postgres"), ("Deployment", "pgpool"), ("Deployment", "todo")):
+    for kind, name in (("StatefulSet", "postgres"), ("Deployment", "pgpool")):
         assert after.one(kind, name) == release.one(kind, name)
 
 
@@ -84,7 +84,7 @@ def test_the_exporter_gets_none_of_an_applications_libpq_variables(with_exporter
 
 
 def test_only_the_exporter_role_uses_the_exporter_database_and_no_other() -> None:
-    declared = databases_json(load(sets=[ON, "roles.report.databases=todo"]))
+    declared = databases_json(load(sets=[ON, "todo.enabled=true", "roles.report.databases=todo"]))
     role = declared["roles"]["exporter"]
     assert (role["secret"], role["in"], role["databases"]) == ("db-exporter", ["pg_monitor"], ["exporter"])
     assert declared["databases"]["exporter"]["extensions"] == ["pg_stat_statements"]
@@ -94,6 +94,7 @@ def test_only_the_exporter_role_uses_the_exporter_database_and_no_other() -> Non
 @pytest.mark.parametrize("group", ["pg_monitor", "pg_read_all_data"])
 def test_a_configured_role_named_exporter_keeps_its_settings(group: str) -> None:
     given = [f"roles.exporter.in={group}", "roles.exporter.connections=9", "roles.exporter.databases=todo"]
+    given.append("todo.enabled=true")
     role = databases_json(load(sets=[ON, *given]))["roles"]["exporter"]
     assert sorted(role["in"]) == sorted({group, "pg_monitor"})
     assert (role["connections"], role["databases"]) == (9, ["todo", "exporter"])

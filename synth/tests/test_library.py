@@ -15,7 +15,7 @@ PATCHES = {
     key: {"metadata": {"labels": {"patched": "yes"}}}
     for key in ("Namespace/store", "Deployment/pgpool", "Deployment/todo")
 }
-DEMO = {"patches": PATCHES, "monitoring": {"pod_monitor": True}}
+DEMO = {"todo": {"enabled": True}, "patches": PATCHES, "monitoring": {"pod_monitor": True}}
 OPTIONS = "argocd.argoproj.io/sync-options"
 UNSAFE = {"preset": "kind", "timing": {"profile": "bitnami", "allow_unsafe": True}}
 SHOP = {
@@ -136,7 +136,7 @@ def test_the_client_options_are_those_in_the_secrets(store):
     files = store.docs[store.names.index("ConfigMap/shop-create-secret")]["data"]
     keys = json.loads(files["role-keys.json"])
     assert keys["host"] == shop.host
-    assert keys["LIBPQ_URL"].endswith(f"?{urlencode(shop.libpq_options)}")
+    assert keys["LIBPQ_URL"].endswith(f"?{urlencode(shop.libpq_options)}&sslmode=require")
     assert f"?{urlencode(shop.jdbc_options)}&" in keys["JDBC_URL"]
     assert shop.client_sysctls["net.ipv4.tcp_keepalive_time"] == shop.libpq_options["keepalives_idle"]
 

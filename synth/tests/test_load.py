@@ -191,7 +191,7 @@ INVALID = {
     "postgres: {shared_buffers_mb: 4096}": "postgres.resources.memory_limit is 3Gi; with 790 connections it must be",
     "pgpool: {clients_per_s: 500}": "raise it or lower pgpool.clients_per_s",
     "pgpool: {replicas: 1}": "pgpool.replicas is 1; choose at least 2",
-    "todo: {pool_size: 200}": "todo.pool_size is 200, so the application can open",
+    "todo: {enabled: true, pool_size: 200}": "todo.pool_size is 200, so the application can open",
     "todo: {node_port: 80}": "todo.node_port is 80; choose 30000 to 32767, or 0",
     "todo: {load_balancer_class: 'a b'}": "todo.load_balancer_class is 'a b'; write a load balancer class",
     "todo: {load_balancer_class: x, service_type: NodePort}": "requires service_type LoadBalancer; set that or",

@@ -13,8 +13,9 @@ from synth.settings.load import UsageError, load
 from synth.settings.value_types import SettingsError
 from synth.tests.platform import Platform, ha_json
 
-SOURCE = "move.from=host=old.web,192.0.2.1 user=postgres"
+SOURCE = "move.from=host=old.web,192.0.2.1 user=postgres sslmode=prefer"
 VALID = ("databases.shop=", SOURCE, "move.secret=old")
+CA = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----"
 SELECTOR = "move.service_selector.app=old"
 
 
@@ -25,9 +26,16 @@ def test_only_a_move_adds_its_key_to_ha_json() -> None:
         "port": 5432,
         "user": "postgres",
         "sslmode": "prefer",
+        "require_auth": "scram-sha-256",
         "secret": "old",
         "databases": {"shop": "shop"},
     }
+
+
+def test_by_default_the_source_is_verified_and_gets_only_scram() -> None:
+    sets = [*VALID, "move.from=host=old.web user=postgres", f"move.ca={CA}", "tls.mode=require"]
+    move = ha_json(load(sets=sets))["move"]
+    assert (move["sslmode"], move["require_auth"], move["ca"]) == ("verify-full", "scram-sha-256", CA)
 
 
 def test_the_probes_role_reaches_the_agent_only_if_it_is_set() -> None:
@@ -65,9 +73,11 @@ def test_databases_can_be_chosen_and_renamed() -> None:
         (["move.switch=true"], "move.from is missing"),
         ([*VALID, "move.secret_key=a/b"], "a key of a Secret"),
         ([*VALID, SELECTOR, "restore.run_jobs=true"], "a copy could get"),
-        ([*VALID, "tls.mode=require"], "needs tls.mode: prefer"),
-        ([*VALID, "roles.report="], "includes todo"),
-        ([*VALID, "tls.mode=disable", f"{SOURCE} sslmode=require"], "would not encrypt"),
+        ([*VALID, "move.from=host=old user=postgres"], "move.ca is missing"),
+        ([*VALID, f"move.ca={CA}"], "not used with this sslmode"),
+        ([*VALID, "move.from=host=old user=postgres", f"move.ca={CA}\nhunter2"], "only certificates"),
+        ([*VALID, f"{SOURCE} require_auth=gss"], "invalid require_auth"),
+        ([*VALID, "todo.enabled=true", "roles.report.databases=todo,shop"], "includes todo"),
     ],
 )
 def test_a_mistake_is_explained_without_repeating_a_password(sets: list[str], message: str) -> None:
@@ -87,7 +97,7 @@ def test_a_mistake_is_explained_without_repeating_a_password(sets: list[str], me
     ],
 )
 def test_the_source_cannot_be_one_of_our_services(host: str) -> None:
-    sets = [*VALID, "namespace=db", f"move.from=host={host} user=postgres"]
+    sets = [*VALID, "namespace=db", f"move.from=host={host} user=postgres sslmode=prefer"]
     with pytest.raises(UsageError, match="set `name`"):
         load(sets=sets)
     assert load(sets=[*sets, "name=new"]).move.source
@@ -95,7 +105,9 @@ def test_the_source_cannot_be_one_of_our_services(host: str) -> None:
 
 @pytest.mark.parametrize("host", ["postgres.web", "old.postgres", "postgres.db.example.com", "old.db"])
 def test_a_similar_host_is_accepted(host: str) -> None:
-    assert load(sets=[*VALID, "namespace=db", f"move.from=host={host} user=postgres"]).move.source
+    assert load(
+        sets=[*VALID, "namespace=db", f"move.from=host={host} user=postgres sslmode=prefer"]
+    ).move.source
 
 
 def test_the_slot_limit_can_be_waived() -> None:
@@ -117,7 +129,7 @@ def test_the_declared_switch_reaches_the_agents_and_restarts_no_pod() -> None:
 def test_the_names_of_the_running_chart_are_refused(host: str) -> None:
     from synth.constructs.pooler_services import check_extra_service
 
-    sets = [*VALID, "namespace=db", f"move.from=host={host} user=postgres"]
+    sets = [*VALID, "namespace=db", f"move.from=host={host} user=postgres sslmode=prefer"]
     with pytest.raises(UsageError, match="Deployment old-pgpool"):
         load(sets=[*sets, "name=old"])
     with pytest.raises(SettingsError, match=r"move\.service_selector"):
@@ -125,7 +137,9 @@ def test_the_names_of_the_running_chart_are_refused(host: str) -> None:
 
 
 def test_the_chart_of_another_namespace_may_have_our_name() -> None:
-    assert load(sets=[*VALID, "name=old", "move.from=host=old-postgresql-headless.web user=postgres"]).name
+    assert load(
+        sets=[*VALID, "name=old", "move.from=host=old-postgresql-headless.web user=postgres sslmode=prefer"]
+    ).name
 
 
 @pytest.mark.full

@@ -11,6 +11,7 @@ from synth.tests.platform import Doc, Platform, synthesized
 SIDECAR, AMBIENT, LINKERD = "sidecar.istio.io/inject", "istio.io/dataplane-mode", "linkerd.io/inject"
 DISPOSABLE = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
 EVERY_WORKLOAD = (
+    "todo.enabled=true",
     "backup.kind=volume",
     "postgres.readers=1",
     "monitoring.exporter=true",

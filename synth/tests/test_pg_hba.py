@@ -15,7 +15,7 @@ SHOP = "hostssl shop shop 10.0.0.0/8 scram-sha-256"
 
 
 def given(*rules: str, sets: tuple[str, ...] = ()) -> Settings:
-    return load(sets=["databases.shop=", *sets, f"postgres.pg_hba={json.dumps(rules)}"])
+    return load(sets=["todo.enabled=true", "databases.shop=", *sets, f"postgres.pg_hba={json.dumps(rules)}"])
 
 
 def lines(settings: Settings) -> list[str]:

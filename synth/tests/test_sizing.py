@@ -125,7 +125,7 @@ def test_reserved_connections_come_out_of_the_poolers_share() -> None:
             "accepts 41 clients at port 5432 instead of 240, enough for pgpool.clients_per_s: 3",
         ),
         (
-            [f"{P}max_connections=200", "pgpool.pooled_sessions=50", "databases.shop="],
+            [f"{P}max_connections=200", "pgpool.pooled_sessions=50", "databases.shop=", "databases.blog="],
             "full PgBouncer pools need 200",
         ),
         (
@@ -140,7 +140,6 @@ def test_reserved_connections_come_out_of_the_poolers_share() -> None:
         ([f"{P}jit=true"], "jit has no effect"),
         ([f"{P}log_filename=a.log"], "log_filename has no effect"),
         ([f"{P}log_destination=jsonlog"], "can only be stderr"),
-        ([f"{P}ssl=off"], "not encrypted"),
         ([f"{P}track_counts=off"], "stops autovacuum"),
         ([f"{P}max_parallel_workers=16"], "max_worker_processes is lower"),
         ([f"{P}min_wal_size=1GB"], "max_wal_size is lower"),
@@ -173,8 +172,11 @@ CRON = ("postgres.packages=postgresql-17-cron", "databases.shop.extensions=pg_cr
         (["postgres.packages=postgresql-plpython3-16"], "write postgresql-plpython3-17"),
         (CRON, "add it to postgres.parameters.shared_preload_libraries"),
         ([*CRON, f"{P}shared_preload_libraries=pg_cron"], "cron.database_name to shop"),
-        ([f"{P}ssl=off", "tls.mode=require"], "nothing could connect"),
-        ([f"{P}max_connections=183"], "max_connections is 183; .* 184 with the demo .* todo.enabled: false"),
+        ([f"{P}ssl=off", "tls.mode=prefer"], "could not connect"),
+        (
+            ["todo.enabled=true", f"{P}max_connections=183"],
+            "max_connections is 183; .* 184 with the demo .* todo.enabled: false",
+        ),
     ],
 )
 def test_a_setting_that_cannot_work_is_refused(sets: list[str], message: str) -> None:

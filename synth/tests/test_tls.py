@@ -14,7 +14,7 @@ from synth.tests.platform import synthesized
     [(["tls.mode=prefer"], "kube-flask-tls", True), (["tls.mode=require", "tls.secret=own"], "own", False)],
 )
 def test_where_the_certificate_comes_from(sets: list[str], secret: str, is_made: bool) -> None:
-    platform = synthesized(*sets)
+    platform = synthesized("todo.enabled=true", *sets)
     assert ("certificates" in [one["metadata"]["name"] for one in platform.of_kind("CronJob")]) is is_made
     for name, keys in (("pgpool", ["tls.crt", "tls.key", "ca.crt"]), ("todo", ["ca.crt"])):
         mounted = [one["secret"] for one in platform.pod(name).spec["volumes"] if one["name"] == "tls"]

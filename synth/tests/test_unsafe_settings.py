@@ -9,6 +9,7 @@ from synth.tests.platform import warnings
 AWS = "service.beta.kubernetes.io/aws-load-balancer-"
 BALANCED = {"pgpool.service_type": "LoadBalancer"}
 LIMITED = BALANCED | {"pgpool.source_ranges": ["10.0.0.0/8"]}
+DEMO = {"todo.enabled": True}
 INTERNAL = {f"{AWS}scheme": "internal"}
 SHARED = {"namespace": "b", "backup": {"kind": "volume", "namespace": "a"}}
 ARM = {"kubernetes.io/arch": "arm64"}
@@ -37,17 +38,9 @@ def affinity(operator):
 @pytest.mark.parametrize(
     ("values", "message"),
     [
-        (BALANCED, "limit pgpool.source_ranges"),
-        (BALANCED | {"pgpool.source_ranges": ["::/0"]}, "admits every address"),
-        (
-            LIMITED | {"patches": {"Service/pgpool-external": {"spec": {"loadBalancerSourceRanges": None}}}},
-            "admits every address",
-        ),
         (LIMITED | {"pgpool.service_annotations": INTERNAL}, "service.k8s.aws/nlb"),
         (LIMITED | annotated("*", INTERNAL | {f"{AWS}type": "nlb"}), "service.k8s.aws/nlb"),
         ({"patches": {"Service/pgpool-rw": {"spec": {"externalIPs": ["192.0.2.1"]}}}}, "externalIPs admits"),
-        ({"preset": "autopilot", "roles": {"report": {"createdb": True}}}, "set todo.enabled to false"),
-        ({"todo.service_type": "NodePort", "databases": {"shop": {}}}, "has no login"),
         (SHARED | {"restore.lineage": "current"}, "disposable copy"),
         (annotated("*", {"argocd.argoproj.io/sync-options": "Prune=true"}), "keeps its protection"),
         (
@@ -68,7 +61,10 @@ def affinity(operator):
             container("restore-test", "CronJob/restore-test", resources={"limits": {"memory": "256Mi"}}),
             "672Mi",
         ),
-        ({"pgpool.pods.node_selector": ARM, "todo.pods.node_selector": ARM}, "platform to linux/arm64"),
+        (
+            DEMO | {"pgpool.pods.node_selector": ARM, "todo.pods.node_selector": ARM},
+            "platform to linux/arm64",
+        ),
         ({"postgres.pods.node_selector": {"node.kubernetes.io/instance-type": "r7gd.xlarge"}}, "linux/arm64"),
         (affinity("In"), "linux/arm64"),
         (
@@ -98,7 +94,7 @@ def test_one_warning(values, message):
         {"postgres.pods.node_selector": {"node.kubernetes.io/instance-type": "g4dn.xlarge"}},
         affinity("NotIn"),
         IO_URING | container(securityContext={"seccompProfile": {"type": "Localhost"}}),
-        BALANCED | annotated("*", {"service.beta.kubernetes.io/load-balancer-source-ranges": "10.0.0.0/8"}),
+        BALANCED | {"pgpool.source_ranges": ["0.0.0.0/0"]},
         # The check of a patch's types comes later, and has the better message.
         LIMITED
         | {"patches": {"*": {"metadata": 1, "spec": []}, "Deployment/pgpool": {"spec": {"template": 1}}}},
@@ -117,8 +113,8 @@ def test_no_warning(values):
     ("values", "message"),
     [
         (IO_URING, "seccomp profile RuntimeDefault blocks.*write worker"),
-        ({"todo.workers": 64}, "todo.workers is 64"),
-        ({"pgpool.clients_per_s": 1}, "clients_per_s is 1.*todo.enabled: false"),
+        (DEMO | {"todo.workers": 64}, "todo.workers is 64"),
+        (DEMO | {"pgpool.clients_per_s": 1}, "clients_per_s is 1.*todo.enabled: false"),
         ({"network.clients": "shop\nblog\n"}, "one entry for each line"),
     ],
 )
@@ -133,11 +129,11 @@ def test_an_error_names_what_the_user_wrote(values, message):
 def test_the_max_connections_that_an_error_names_is_the_lowest_that_works(more):
     name = "postgres.parameters.max_connections"
     with pytest.raises(UsageError) as caught:
-        warnings(more | {name: 60})
+        warnings(DEMO | more | {name: 60})
     least = int(str(caught.value).partition(" with the demo")[0].split()[-1])
-    warnings(more | {name: least})
+    warnings(DEMO | more | {name: least})
     with pytest.raises(UsageError, match=f"{least} with the demo"):
-        warnings(more | {name: least - 1})
+        warnings(DEMO | more | {name: least - 1})
 
 
 @pytest.mark.parametrize(("lineage", "expected"), [("", False), ("none", False), ("current", True)])

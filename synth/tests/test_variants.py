@@ -20,7 +20,7 @@ from ha.net.tls import CA_FILE, MOUNTED
 from synth.output import write
 from synth.settings.load import load
 from synth.settings.quantity import cpu_cores, memory_mb
-from synth.tests.platform import Platform, config, ha_json, synthesized
+from synth.tests.platform import DEMO, Platform, config, ha_json, synthesized
 
 Variant = Callable[[str], Platform]
 
@@ -183,7 +183,7 @@ def test_on_gke_instances_must_be_spread_over_zones(variant: Variant) -> None:
 
 
 def test_on_gke_load_balancer_health_checks_remove_a_failed_node(variant: Variant) -> None:
-    spec = variant("gke").one("Service", "todo")["spec"]
+    spec = synthesized("todo.service_type=LoadBalancer", DEMO, preset="gke").one("Service", "todo")["spec"]
     assert spec["externalTrafficPolicy"] == "Local"
     assert spec["loadBalancerClass"] == "networking.gke.io/l4-regional-external"
     assert variant("gke").one("Deployment", "todo")["spec"]["replicas"] == 3
@@ -198,17 +198,19 @@ def test_on_gke_the_pods_fit_the_default_machine_type(variant: Variant, pods: tu
     assert sum(memory_mb(requested[name]["memory"]) for name in pods) <= cores * 3 * 1024
 
 
-def test_only_presets_expose_the_unauthenticated_demo_app(variant: Variant) -> None:
+def test_only_local_presets_expose_the_unauthenticated_demo_app(variant: Variant) -> None:
     specs = {
-        name: variant(name).one("Service", "todo")["spec"] for name in ("release", "kind", "single-node")
+        name: variant(name).one("Service", "todo")["spec"] for name in ("demo", "gke", "kind", "single-node")
     }
     assert {name: spec["type"] for name, spec in specs.items()} == {
-        "release": "ClusterIP",
+        "demo": "ClusterIP",
+        "gke": "ClusterIP",
         "kind": "LoadBalancer",
         "single-node": "LoadBalancer",
     }
     for spec in specs.values():
         assert not {"externalTrafficPolicy", "loadBalancerClass"} & spec.keys()
+    assert not any(load(preset).todo.enabled for preset in (None, "gke", "autopilot"))
 
 
 @pytest.mark.parametrize("preset", ["kind", "single-node"])
@@ -224,9 +226,9 @@ def test_dist_differs_from_a_preset_in_nothing_immutable(
     ("setting", "jobs"),
     [("images.tag.todo=other", ("migrate", "create-secret")), ("namespace=x", ("migrate",))],
 )
-def test_a_job_that_changed_has_another_name(release: Platform, setting: str, jobs: tuple[str, ...]) -> None:
-    texts = "".join(synthesized(setting).files.values())
-    assert not [job for job in jobs if release.pod(job).owner["metadata"]["name"] in texts]
+def test_a_job_that_changed_has_another_name(variant: Variant, setting: str, jobs: tuple[str, ...]) -> None:
+    texts = "".join(synthesized(DEMO, setting).files.values())
+    assert not [job for job in jobs if variant("demo").pod(job).owner["metadata"]["name"] in texts]
 
 
 def test_cluster_scoped_objects_can_be_omitted(tmp_path: Path, release: Platform) -> None:
@@ -244,9 +246,9 @@ def test_cluster_scoped_objects_can_be_omitted(tmp_path: Path, release: Platform
     assert "pods/status" not in "".join(left.values())
 
 
-def test_a_job_that_did_not_change_keeps_its_name(release: Platform) -> None:
-    texts = "".join(synthesized("todo.replicas=5", "images.tag.pgpool=x").files.values())
-    assert all(job["metadata"]["name"] in texts for job in release.of_kind("Job"))
+def test_a_job_that_did_not_change_keeps_its_name(variant: Variant) -> None:
+    texts = "".join(synthesized(DEMO, "todo.replicas=5", "images.tag.pgpool=x").files.values())
+    assert all(job["metadata"]["name"] in texts for job in variant("demo").of_kind("Job"))
 
 
 def pod_specs(part: Any) -> Iterator[dict[str, Any]]:
@@ -271,7 +273,7 @@ pgpool: *all
 todo: *all
 backup: {kind: volume}
 """)
-    docs = Platform.written(load(file=tmp_path / "my.yaml"), tmp_path / "out").docs
+    docs = Platform.written(load(file=tmp_path / "my.yaml", sets=[DEMO]), tmp_path / "out").docs
     specs = {doc["metadata"]["name"].partition("-")[0]: spec for doc in docs for spec in pod_specs(doc)}
     assert specs.keys() == {
         "create",
@@ -310,6 +312,7 @@ def test_without_a_registry_images_are_never_pulled(release: Platform, variant: 
 def changed() -> Platform:
     """The manifests generated with several unrelated settings changed at once."""
     return synthesized(
+        DEMO,
         "storage.class_name=ssd",
         "storage.size=50Gi",
         "todo.resources.cpu_limit=2",

@@ -9,6 +9,7 @@ from cluster.importer.translate import translate
 from cluster.importer.values import leaves, parents
 from synth.settings.load import from_mapping
 
+UNVERIFIED = "sslmode=prefer require_auth=scram-sha-256,md5,none"
 SHOP = "postgresql: {username: shop, database: shop}"
 
 
@@ -41,8 +42,10 @@ def test_a_release_gets_its_move_and_keeps_its_names():
         },
         "anti_affinity": "soft",
         "storage": {"size": "8Gi"},
+        "tls": {"mode": "prefer"},
         "move": {
-            "from": "host=old-postgresql-ha-postgresql-headless.web.svc.cluster.local user=repmgr",
+            "from": "host=old-postgresql-ha-postgresql-headless.web.svc.cluster.local user=repmgr"
+            f" {UNVERIFIED}",
             "secret": secret,
             "secret_key": "repmgr-password",
             "probe_role": "shop",
@@ -74,9 +77,13 @@ SETTINGS = {
     "fullnameOverride: postgres": {"name": "new", "pgpool.extra_service": "postgres-pgpool"},
     "{namespaceOverride: db, clusterDomain: a.b, postgresql: {containerPort: 5544}}": {
         "move.from": "host=old-postgresql-ha-postgresql-headless.db.svc.a.b port=5544 user=postgres"
+        f" {UNVERIFIED}"
     },
     "pgpool: {customUsers: {usernames: report}}": {"roles.report.password_from.key": "passwords"},
-    "pgpool: {customUsers: {usernames: 'a;b'}}": {"roles.a": {}, "roles.b": {}},
+    "pgpool: {customUsers: {usernames: 'a;b'}}": {
+        "roles.a": {"databases": ["app"]},
+        "roles.b.databases": ["app"],
+    },
     'postgresql: {initdbScripts: {a.sql: "-- CREATE USER no;\\ncreate user Bi; CREATE DATABASE bi_db OWNER bi;"}}': {
         "roles.no": None,
         "databases.bi_db.owner": "bi",
@@ -109,6 +116,10 @@ SETTINGS = {
     },
     "service: {type: LoadBalancer, annotations: {metallb.io/loadBalancerIPs: 10.0.0.1, a/internal: true}}": {
         "pgpool.service_annotations": {"a/internal": "true"}
+    },
+    "service: {type: LoadBalancer}": {"pgpool.service_type": None},
+    "service: {type: LoadBalancer, loadBalancerSourceRanges: [0.0.0.0/0]}": {
+        "pgpool.service_type": "LoadBalancer"
     },
     "pgpool: {networkPolicy: {allowExternal: false}}": {"network": {"policies": "all", "clients": ["web"]}},
     "networkPolicy: {allowExternal: false}": {"network": None},

@@ -116,6 +116,7 @@ def test_an_unchanged_copy_costs_one_request_a_minute_and_a_deleted_one_returns(
 
 def test_the_copy_holds_the_login_that_a_rotation_has_chosen(world: World) -> None:
     world.roles["twin"] = Role("db-twin", KEYS, twin_of="shop")
+    world.secrets["db-shop-current"] = {}, True
     assert world.refresh()["password"] == b"x"
     for user, password in (("twin", b"t"), ("shop", b"x"), ("twin", b"t")):
         world.current = {"user": user.encode()}

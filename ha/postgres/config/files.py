@@ -13,7 +13,6 @@ from ha.base import twin_logins
 from ha.base.atomic_file import put
 from ha.base.settings import Settings
 from ha.base.template import fill
-from ha.net import certificate_reload
 from ha.postgres.config.additions import Additions
 from ha.postgres.config.alter_system import (
     AGENT_PARAMETERS,
@@ -140,7 +139,6 @@ class Admission:
         self._added = self.additions()
         self._floor, self._written = floor, (NEVER, False)
         self._wanted = {**self._added.derived, **(wanted or {})}
-        certificate_reload.ensure(self._settings.run, self._settings.self_member.host)
         self._write(self._written, self._declared, self._added)
 
     @property

@@ -40,6 +40,7 @@
 #include "protocol/pool_pg_utils.h"
 #include "protocol/pool_process_query.h"
 #include "protocol/relay.h"
+#include "protocol/superusers.h"
 #include "utils/elog.h"
 #include "utils/memutils.h"
 #include "utils/palloc.h"
@@ -1400,6 +1401,7 @@ relay_session(POOL_CONNECTION * client, StartupPacket *sp, bool reads)
 	{
 		if (find_server(pool, sp, reads))
 		{
+			refuse_superuser(client, relay.server);
 			mark_busy();
 			send_session_start(pool);
 			/* a pool does not check a connection that it has just opened */
