@@ -517,12 +517,12 @@ spec:
           - configmaps
         scope: "*"
   validations:
-    - expression: "!(variables.had.startsWith('require/') || variables.wants.startsWith('require/')) || variables.had.replace('require/', 'prefer/') == variables.wants.replace('require/', 'prefer/')"
-      messageExpression: "'a change to or from tls.mode: require must pass through prefer with the same tls.secret: apply the manifests with tls.mode: prefer, wait for all rollouts to finish, and then apply these'"
+    - expression: variables.had == '' || variables.wants == '' || variables.had.replace('require/', 'prefer/') == variables.wants.replace('require/', 'prefer/')
+      messageExpression: "'pods with the new tls.secret could not connect to the running ones: follow docs/how-to/tls.md#change-the-secret; from tls.mode: disable, apply prefer with release 0.16 first'"
   variables:
-    - expression: "has(oldObject.metadata.annotations) && 'kube-flask/tls' in oldObject.metadata.annotations ? string(oldObject.metadata.annotations['kube-flask/tls']) : 'disable/'"
+    - expression: oldObject.metadata.?annotations[?'kube-flask/tls'].orValue('')
       name: had
-    - expression: "has(object.metadata.annotations) && 'kube-flask/tls' in object.metadata.annotations ? string(object.metadata.annotations['kube-flask/tls']) : 'disable/'"
+    - expression: object.metadata.?annotations[?'kube-flask/tls'].orValue('')
       name: wants
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -733,7 +733,11 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata:
   annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     kube-flask/platform: kube-flask/kube-flask
+    kustomize.toolkit.fluxcd.io/prune: disabled
+  finalizers:
+    - kube-flask/keeps-data
   labels:
     app.kubernetes.io/component: kube-flask
     app.kubernetes.io/instance: kube-flask
@@ -752,7 +756,7 @@ webhooks:
         port: 443
     failurePolicy: Fail
     matchConditions:
-      - expression: "oldObject.metadata.?annotations[?'kube-flask/volumes'].orValue('') == 'delete' ? false : bool(request.name + ': the namespace was not deleted because it holds all data and passwords. ONE MORE kubectl delete -f WOULD DELETE THE DATA. To delete the data of every deployment in it on purpose: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask')"
+      - expression: "oldObject.metadata.?annotations[?'kube-flask/volumes'].orValue('') == 'delete' ? false : bool(request.name + ': the namespace was not deleted because it holds all data and passwords. To delete the data of every deployment in it on purpose: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask')"
         name: not-annotated
     name: keeps-data.kube-flask.invalid
     objectSelector:
@@ -807,12 +811,9 @@ spec:
         resources:
           - validatingwebhookconfigurations
         scope: "*"
-  paramKind:
-    apiVersion: v1
-    kind: Namespace
   validations:
-    - expression: (oldObject.metadata.?annotations[?'kube-flask/volumes'].orValue('') == 'delete') || (params != null && params.metadata.?annotations[?'kube-flask/volumes'].orValue('') == 'delete')
-      messageExpression: "request.kind.kind == 'Namespace' ? 'the namespace was not deleted because it holds all data and passwords. To delete the data of every deployment in it on purpose: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask' : 'it stays, to protect the namespace from a second kubectl delete -f'"
+    - expression: "request.kind.kind == 'Namespace' ? oldObject.metadata.?annotations[?'kube-flask/volumes'].orValue('') == 'delete' : !('kube-flask/keeps-data' in oldObject.metadata.?finalizers.orValue([]))"
+      messageExpression: "request.kind.kind == 'Namespace' ? 'the namespace was not deleted because it holds all data and passwords. To delete the data of every deployment in it on purpose: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask' : 'it stays, to protect the namespace from a repeated kubectl delete -f. To remove it on purpose, first run: kubectl patch validatingwebhookconfiguration kube-flask-keeps-data --patch \"metadata: {finalizers: null}\"'"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -832,9 +833,6 @@ spec:
     namespaceSelector:
       matchLabels:
         kubernetes.io/metadata.name: kube-flask
-  paramRef:
-    name: kube-flask
-    parameterNotFoundAction: Allow
   policyName: kube-flask-keeps-data
   validationActions:
     - Deny
@@ -1126,7 +1124,7 @@ spec:
       name: owners
     - expression: "oldObject == null ? dyn([]) : oldObject.metadata.?ownerReferences.orValue([])"
       name: old_owners
-    - expression: "!(object.type == 'Opaque' && !object.?immutable.orValue(false)) ? 'write only mutable Secrets of the type Opaque' : !(oldObject == null || variables.old_annotations[?'kube-flask/copy-of'].orValue('') == variables.source || (!('kube-flask/copy-of' in variables.old_annotations) && size(variables.old_owners) == 0 && variables.old_labels[?'app.kubernetes.io/part-of'].orValue('') == 'kube-flask' && variables.old_data[?'password'].orValue('') == variables.data[?'password'].orValue(''))) ? 'change only their own copy of a Secret' : !(variables.data.all(k, k in [\"DATABASE_URL\", \"DATABASE_URL_DIRECT\", \"DATABASE_URL_POOLED\", \"DATABASE_URL_RO\", \"JDBC_URL\", \"JDBC_URL_DIRECT\", \"JDBC_URL_POOLED\", \"JDBC_URL_RO\", \"LIBPQ_URL\", \"LIBPQ_URL_DIRECT\", \"LIBPQ_URL_POOLED\", \"LIBPQ_URL_RO\", \"PGCONNECT_TIMEOUT\", \"PGDATABASE\", \"PGHOST\", \"PGPASSWORD\", \"PGPORT\", \"PGUSER\", \"ca.crt\", \"dbname\", \"direct-host\", \"direct-jdbc-uri\", \"direct-libpq-uri\", \"direct-port\", \"direct-uri\", \"host\", \"jdbc-uri\", \"libpq-uri\", \"password\", \"pooled-host\", \"pooled-jdbc-uri\", \"pooled-libpq-uri\", \"pooled-port\", \"pooled-uri\", \"port\", \"ro-host\", \"ro-jdbc-uri\", \"ro-libpq-uri\", \"ro-port\", \"ro-uri\", \"uri\", \"user\"] || k in variables.old_data)) ? 'add only the keys that kube-flask generates' : !(variables.labels == variables.old_labels && variables.finalizers == variables.old_finalizers) ? 'change no label or finalizer' : !(variables.annotations[?'kube-flask/copy-of'].orValue('') == variables.source && variables.annotations.all(k, k in [\"kube-flask/copy-of\", \"kube-flask/login\", \"kube-flask/owner\"] || (k in variables.old_annotations && variables.old_annotations[k] == variables.annotations[k])) && variables.old_annotations.all(k, k in [\"kube-flask/copy-of\", \"kube-flask/login\", \"kube-flask/owner\"] || (k in variables.annotations && variables.annotations[k] == variables.old_annotations[k]))) ? 'set only the annotations of a copy' : !(variables.owners.exists(o, o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' && o.name == 'kube-flask.' + object.metadata.name && !has(o.controller) && !has(o.blockOwnerDeletion)) && variables.owners.filter(o, !(o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' && o.name == 'kube-flask.' + object.metadata.name && !has(o.controller) && !has(o.blockOwnerDeletion))) == variables.old_owners.filter(o, !(o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' && o.name == 'kube-flask.' + object.metadata.name && !has(o.controller) && !has(o.blockOwnerDeletion)))) ? 'make only their Role the owner of a copy' : ''"
+    - expression: "!(object.type == 'Opaque' && !object.?immutable.orValue(false)) ? 'write only mutable Secrets of the type Opaque' : !(oldObject == null || variables.old_annotations[?'kube-flask/copy-of'].orValue('') == variables.source || (!('kube-flask/copy-of' in variables.old_annotations) && size(variables.old_owners) == 0 && variables.old_labels[?'app.kubernetes.io/part-of'].orValue('') == 'kube-flask' && variables.old_data[?'password'].orValue('') == variables.data[?'password'].orValue(''))) ? 'change only their own copy of a Secret' : !(variables.data.all(k, k in [\"DATABASE_CA\", \"DATABASE_URL\", \"DATABASE_URL_DIRECT\", \"DATABASE_URL_POOLED\", \"DATABASE_URL_RO\", \"JDBC_URL\", \"JDBC_URL_DIRECT\", \"JDBC_URL_POOLED\", \"JDBC_URL_RO\", \"LIBPQ_URL\", \"LIBPQ_URL_DIRECT\", \"LIBPQ_URL_POOLED\", \"LIBPQ_URL_RO\", \"PGCONNECT_TIMEOUT\", \"PGDATABASE\", \"PGHOST\", \"PGPASSWORD\", \"PGPORT\", \"PGSSLMODE\", \"PGUSER\", \"ca.crt\", \"dbname\", \"direct-host\", \"direct-jdbc-uri\", \"direct-libpq-uri\", \"direct-port\", \"direct-uri\", \"host\", \"jdbc-uri\", \"libpq-uri\", \"password\", \"pooled-host\", \"pooled-jdbc-uri\", \"pooled-libpq-uri\", \"pooled-port\", \"pooled-uri\", \"port\", \"ro-host\", \"ro-jdbc-uri\", \"ro-libpq-uri\", \"ro-port\", \"ro-uri\", \"uri\", \"user\"] || k in variables.old_data)) ? 'add only the keys that kube-flask generates' : !(variables.labels == variables.old_labels && variables.finalizers == variables.old_finalizers) ? 'change no label or finalizer' : !(variables.annotations[?'kube-flask/copy-of'].orValue('') == variables.source && variables.annotations.all(k, k in [\"kube-flask/copy-of\", \"kube-flask/login\", \"kube-flask/owner\"] || (k in variables.old_annotations && variables.old_annotations[k] == variables.annotations[k])) && variables.old_annotations.all(k, k in [\"kube-flask/copy-of\", \"kube-flask/login\", \"kube-flask/owner\"] || (k in variables.annotations && variables.annotations[k] == variables.old_annotations[k]))) ? 'set only the annotations of a copy' : !(variables.owners.exists(o, o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' && o.name == 'kube-flask.' + object.metadata.name && !has(o.controller) && !has(o.blockOwnerDeletion)) && variables.owners.filter(o, !(o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' && o.name == 'kube-flask.' + object.metadata.name && !has(o.controller) && !has(o.blockOwnerDeletion))) == variables.old_owners.filter(o, !(o.apiVersion == 'rbac.authorization.k8s.io/v1' && o.kind == 'Role' && o.name == 'kube-flask.' + object.metadata.name && !has(o.controller) && !has(o.blockOwnerDeletion)))) ? 'make only their Role the owner of a copy' : ''"
       name: refusal
 ---
 apiVersion: admissionregistration.k8s.io/v1

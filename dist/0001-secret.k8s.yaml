@@ -45,14 +45,6 @@ rules:
       - get
   - apiGroups:
       - ""
-    resourceNames:
-      - kube-flask
-    resources:
-      - secrets
-    verbs:
-      - patch
-  - apiGroups:
-      - ""
     resources:
       - persistentvolumeclaims
     verbs:
@@ -402,34 +394,34 @@ data:
       "port": "5432",
       "uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}",
       "DATABASE_URL": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}",
-      "jdbc-uri": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
-      "JDBC_URL": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
-      "libpq-uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
-      "LIBPQ_URL": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "jdbc-uri": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&sslmode=require&user={user}&password={password}",
+      "JDBC_URL": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&sslmode=require&user={user}&password={password}",
+      "libpq-uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000&sslmode=require",
+      "LIBPQ_URL": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000&sslmode=require",
       "pooled-host": "pgpool-rw.kube-flask.svc.cluster.local",
       "pooled-port": "6432",
       "pooled-uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}",
       "DATABASE_URL_POOLED": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}",
-      "pooled-jdbc-uri": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
-      "JDBC_URL_POOLED": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
-      "pooled-libpq-uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
-      "LIBPQ_URL_POOLED": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "pooled-jdbc-uri": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connectTimeout=5&tcpKeepAlive=true&sslmode=require&user={user}&password={password}",
+      "JDBC_URL_POOLED": "jdbc:postgresql://pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connectTimeout=5&tcpKeepAlive=true&sslmode=require&user={user}&password={password}",
+      "pooled-libpq-uri": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000&sslmode=require",
+      "LIBPQ_URL_POOLED": "postgresql://{user}:{password}@pgpool-rw.kube-flask.svc.cluster.local:6432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000&sslmode=require",
       "ro-host": "pgpool-ro.kube-flask.svc.cluster.local",
       "ro-port": "5432",
       "ro-uri": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}",
       "DATABASE_URL_RO": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}",
-      "ro-jdbc-uri": "jdbc:postgresql://pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
-      "JDBC_URL_RO": "jdbc:postgresql://pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
-      "ro-libpq-uri": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
-      "LIBPQ_URL_RO": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "ro-jdbc-uri": "jdbc:postgresql://pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&sslmode=require&user={user}&password={password}",
+      "JDBC_URL_RO": "jdbc:postgresql://pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connectTimeout=5&tcpKeepAlive=true&sslmode=require&user={user}&password={password}",
+      "ro-libpq-uri": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000&sslmode=require",
+      "LIBPQ_URL_RO": "postgresql://{user}:{password}@pgpool-ro.kube-flask.svc.cluster.local:5432/{dbname}?connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000&sslmode=require",
       "direct-host": "postgres-0.postgres.kube-flask.svc.cluster.local,postgres-1.postgres.kube-flask.svc.cluster.local,postgres-2.postgres.kube-flask.svc.cluster.local",
       "direct-port": "5432",
       "direct-uri": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write",
       "DATABASE_URL_DIRECT": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write",
-      "direct-jdbc-uri": "jdbc:postgresql://postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?targetServerType=primary&connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
-      "JDBC_URL_DIRECT": "jdbc:postgresql://postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?targetServerType=primary&connectTimeout=5&tcpKeepAlive=true&user={user}&password={password}",
-      "direct-libpq-uri": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write&connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
-      "LIBPQ_URL_DIRECT": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write&connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000",
+      "direct-jdbc-uri": "jdbc:postgresql://postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?targetServerType=primary&connectTimeout=5&tcpKeepAlive=true&sslmode=require&user={user}&password={password}",
+      "JDBC_URL_DIRECT": "jdbc:postgresql://postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?targetServerType=primary&connectTimeout=5&tcpKeepAlive=true&sslmode=require&user={user}&password={password}",
+      "direct-libpq-uri": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write&connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000&sslmode=require",
+      "LIBPQ_URL_DIRECT": "postgresql://{user}:{password}@postgres-0.postgres.kube-flask.svc.cluster.local:5432,postgres-1.postgres.kube-flask.svc.cluster.local:5432,postgres-2.postgres.kube-flask.svc.cluster.local:5432/{dbname}?target_session_attrs=read-write&connect_timeout=5&keepalives_idle=4&keepalives_interval=1&keepalives_count=5&tcp_user_timeout=9000&sslmode=require",
       "PGHOST": "pgpool-rw.kube-flask.svc.cluster.local",
       "PGPORT": "5432",
       "PGUSER": "{user}",
@@ -623,14 +615,14 @@ metadata:
     app.kubernetes.io/name: create-secret
     app.kubernetes.io/part-of: kube-flask
     app.kubernetes.io/version: 0.17.0
-  name: create-secret-6b58d6dc53
+  name: create-secret-8db7c4b8e1
   namespace: kube-flask
 spec:
   backoffLimit: 10
   template:
     metadata:
       annotations:
-        checksum/config: f66fdc06a228a322
+        checksum/config: 4d1d2774daac85ca
         linkerd.io/inject: disabled
       labels:
         app.kubernetes.io/component: create-secret
@@ -650,7 +642,6 @@ spec:
             - kube-flask
             - --secret
             - kube-flask
-            - --later=todo-password
             - --part-of=kube-flask
             - --claim=data-postgres-0=postgres-0
             - --claim=data-postgres-1=postgres-1
@@ -668,8 +659,7 @@ spec:
             - postgres-password
             - read-token
             - repmgr-password
-            - todo-password
-          image: kube-flask/todo:0.17.0
+          image: kube-flask/pgpool:0.17.0
           imagePullPolicy: Never
           name: create-secret
           resources:

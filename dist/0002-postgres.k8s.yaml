@@ -77,7 +77,6 @@ rules:
       - apps
     resourceNames:
       - pgpool
-      - todo
     resources:
       - deployments
     verbs:
@@ -93,7 +92,6 @@ rules:
       - pgpool-rw
       - postgres
       - postgres-reader
-      - todo
     resources:
       - services
     verbs:
@@ -152,7 +150,7 @@ metadata:
     kube-flask/postgres-version: "17"
     kube-flask/storage-class: (default)
     kube-flask/storage-size: 10Gi
-    kube-flask/tls: prefer/kube-flask-tls
+    kube-flask/tls: require/kube-flask-tls
   labels:
     app.kubernetes.io/component: kube-flask
     app.kubernetes.io/instance: kube-flask
@@ -167,25 +165,8 @@ metadata:
 data:
   databases.json: |
     {
-      "databases": {
-        "todo": {
-          "owner": "todo",
-          "extensions": [],
-          "locale": ""
-        }
-      },
-      "roles": {
-        "todo": {
-          "secret": "",
-          "keys": {},
-          "in": [],
-          "databases": [
-            "todo"
-          ],
-          "connections": 0,
-          "replication": false
-        }
-      }
+      "databases": {},
+      "roles": {}
     }
   ha.json: |
     {
@@ -231,7 +212,7 @@ data:
         "sessions": 20
       },
       "tls": {
-        "mode": "prefer"
+        "mode": "require"
       },
       "backup": {
         "kind": "volume",
@@ -249,7 +230,7 @@ data:
       }
     }
   objects.json: |
-    {"services": ["postgres", "backup", "pgpool", "pgpool-peers", "pgpool-rw", "pgpool-ro", "pgpool-external"], "config_maps": ["create-secret", "ha"], "stateful_sets": ["postgres"], "deployments": ["pgpool"], "services_of_deployments": ["todo"], "marked_secrets": ["kube-flask-tls", "kube-flask-tls-copy"], "own_secret": "", "secrets": {"passwords": ["kube-flask"], "passphrase": ["kube-flask-backup"], "issued": ["kube-flask-tls", "kube-flask-tls-copy"]}, "namespace": "kube-flask", "part_of": "kube-flask"}
+    {"services": ["postgres", "backup", "pgpool", "pgpool-peers", "pgpool-rw", "pgpool-ro", "pgpool-external"], "config_maps": ["create-secret", "ha"], "stateful_sets": ["postgres"], "deployments": ["pgpool"], "services_of_deployments": [], "marked_secrets": ["kube-flask-tls", "kube-flask-tls-copy"], "own_secret": "", "secrets": {"passwords": ["kube-flask"], "passphrase": ["kube-flask-backup"], "issued": ["kube-flask-tls", "kube-flask-tls-copy"]}, "namespace": "kube-flask", "part_of": "kube-flask"}
   parameters.json: |
     {}
   sizing.json: |
@@ -291,7 +272,7 @@ data:
       }
     }
   inventory.json: |
-    [{"kind": "Namespace", "group": "", "name": "kube-flask"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingWebhookConfiguration", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "PriorityClass", "group": "scheduling.k8s.io", "name": "restore-test.kube-flask"}, {"kind": "ServiceAccount", "group": "", "name": "create-secret"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "ConfigMap", "group": "", "name": "create-secret"}, {"kind": "Job", "group": "batch", "name": "create-secret-6b58d6dc53"}, {"kind": "ServiceAccount", "group": "", "name": "certificates"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "Job", "group": "batch", "name": "certificates-5068a07642"}, {"kind": "Job", "group": "batch", "name": "certificates-cafc829376"}, {"kind": "CronJob", "group": "batch", "name": "certificates"}, {"kind": "ServiceAccount", "group": "", "name": "postgres"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "ConfigMap", "group": "", "name": "ha"}, {"kind": "Service", "group": "", "name": "postgres", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "postgres"}, {"kind": "StatefulSet", "group": "apps", "name": "postgres", "pods": true}, {"kind": "Service", "group": "", "name": "backup", "pods": true}, {"kind": "StatefulSet", "group": "apps", "name": "backup", "pods": true}, {"kind": "CronJob", "group": "batch", "name": "restore-test"}, {"kind": "ServiceAccount", "group": "", "name": "pgpool"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "Service", "group": "", "name": "pgpool", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-peers", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-rw", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-ro", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-external", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "pgpool"}, {"kind": "Deployment", "group": "apps", "name": "pgpool", "pods": true}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-jobs"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-postgres"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-pgpool"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-backup"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-todo"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-exporter"}, {"kind": "Job", "group": "batch", "name": "migrate-882475a8b3"}, {"kind": "Service", "group": "", "name": "todo", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "todo"}, {"kind": "Deployment", "group": "apps", "name": "todo", "pods": true}]
+    [{"kind": "Namespace", "group": "", "name": "kube-flask"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-nodes"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-shrink"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-domain-and-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-version"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-new-site"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-storage"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-tls-mode"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-postgres-scale"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-one-platform"}, {"kind": "ValidatingWebhookConfiguration", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-keeps-data"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "primary-last"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-primary-last"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-rollouts-wait"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-secret-copies"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-agents-pod-status"}, {"kind": "ValidatingAdmissionPolicy", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "ValidatingAdmissionPolicyBinding", "group": "admissionregistration.k8s.io", "name": "kube-flask-unreachable-pods"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "unreachable-pods"}, {"kind": "PriorityClass", "group": "scheduling.k8s.io", "name": "restore-test.kube-flask"}, {"kind": "ServiceAccount", "group": "", "name": "create-secret"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "create-secret"}, {"kind": "ConfigMap", "group": "", "name": "create-secret"}, {"kind": "Job", "group": "batch", "name": "create-secret-8db7c4b8e1"}, {"kind": "ServiceAccount", "group": "", "name": "certificates"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "certificates"}, {"kind": "Job", "group": "batch", "name": "certificates-5068a07642"}, {"kind": "Job", "group": "batch", "name": "certificates-cafc829376"}, {"kind": "CronJob", "group": "batch", "name": "certificates"}, {"kind": "ServiceAccount", "group": "", "name": "postgres"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "postgres"}, {"kind": "ConfigMap", "group": "", "name": "ha"}, {"kind": "Service", "group": "", "name": "postgres", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "postgres"}, {"kind": "StatefulSet", "group": "apps", "name": "postgres", "pods": true}, {"kind": "Service", "group": "", "name": "backup", "pods": true}, {"kind": "StatefulSet", "group": "apps", "name": "backup", "pods": true}, {"kind": "CronJob", "group": "batch", "name": "restore-test"}, {"kind": "ServiceAccount", "group": "", "name": "pgpool"}, {"kind": "Role", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "RoleBinding", "group": "rbac.authorization.k8s.io", "name": "pgpool"}, {"kind": "Service", "group": "", "name": "pgpool", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-peers", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-rw", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-ro", "pods": true}, {"kind": "Service", "group": "", "name": "pgpool-external", "pods": true}, {"kind": "PodDisruptionBudget", "group": "policy", "name": "pgpool"}, {"kind": "Deployment", "group": "apps", "name": "pgpool", "pods": true}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-jobs"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-postgres"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-pgpool"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-backup"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-todo"}, {"kind": "NetworkPolicy", "group": "networking.k8s.io", "name": "kube-flask-exporter"}]
 ---
 apiVersion: v1
 kind: Service
@@ -351,7 +332,7 @@ metadata:
     kube-flask/cluster-domain: cluster.local
     kube-flask/platform: kube-flask/kube-flask
     kube-flask/postgres-version: "17"
-    kube-flask/tls: prefer/kube-flask-tls
+    kube-flask/tls: require/kube-flask-tls
   labels:
     app.kubernetes.io/component: postgres
     app.kubernetes.io/instance: kube-flask
@@ -380,7 +361,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: postgres
         linkerd.io/inject: disabled
-        checksum/config: e0d2ee395d3d320e
+        checksum/config: f0ece306867f3048
       labels:
         sidecar.istio.io/inject: "false"
         istio.io/dataplane-mode: none
@@ -559,8 +540,6 @@ spec:
                   name: kube-flask
               - secret:
                   items:
-                    - key: todo-password
-                      path: todo-password
                     - key: rotation
                       path: rotation
                     - key: repmgr-twin-password
@@ -599,7 +578,7 @@ spec:
                 path: tls.key
               - key: ca.crt
                 path: ca.crt
-            optional: true
+            optional: false
             secretName: kube-flask-tls
         - name: backup
           projected:
@@ -680,7 +659,7 @@ spec:
     metadata:
       annotations:
         linkerd.io/inject: disabled
-        checksum/config: e0d2ee395d3d320e
+        checksum/config: f0ece306867f3048
       labels:
         sidecar.istio.io/inject: "false"
         istio.io/dataplane-mode: none
@@ -784,7 +763,7 @@ spec:
                 path: tls.key
               - key: ca.crt
                 path: ca.crt
-            optional: true
+            optional: false
             secretName: kube-flask-tls
         - emptyDir:
             medium: Memory
@@ -892,6 +871,9 @@ spec:
                 - mountPath: /etc/kube-flask/backup
                   name: backup
                   readOnly: true
+                - mountPath: /etc/kube-flask/tls
+                  name: tls
+                  readOnly: true
                 - mountPath: /run/postgresql
                   name: run
                 - mountPath: /tmp
@@ -951,6 +933,14 @@ spec:
                   - secret:
                       name: kube-flask-backup
                       optional: true
+            - name: tls
+              secret:
+                defaultMode: 288
+                items:
+                  - key: ca.crt
+                    path: ca.crt
+                optional: false
+                secretName: kube-flask-tls
             - emptyDir:
                 medium: Memory
                 sizeLimit: 16Mi

@@ -281,8 +281,8 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 9dd72a3ef3d31018
-        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: hosts,run
+        checksum/config: 59e8aed631a8e17f
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: hosts
         kubectl.kubernetes.io/default-container: pgpool
         linkerd.io/inject: disabled
       labels:
@@ -469,8 +469,6 @@ spec:
                   name: kube-flask
               - secret:
                   items:
-                    - key: todo-password
-                      path: todo-password
                     - key: rotation
                       path: rotation
                     - key: monitor-twin-password
@@ -480,6 +478,7 @@ spec:
                   name: kube-flask
                   optional: true
         - emptyDir:
+            medium: Memory
             sizeLimit: 16Mi
           name: run
         - emptyDir:
@@ -500,5 +499,5 @@ spec:
                 path: tls.key
               - key: ca.crt
                 path: ca.crt
-            optional: true
+            optional: false
             secretName: kube-flask-tls

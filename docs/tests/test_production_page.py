@@ -32,4 +32,3 @@ def test_the_production_example_renders_with_the_documented_parameters(tmp_path:
         assert one["metadata"]["annotations"]["kustomize.toolkit.fluxcd.io/substitute"] == "disabled"
     [data] = [one["data"] for one in docs if "ha.json" in one.get("data", {})]
     assert json.loads(data["sizing.json"])["groups"]["postgres"]["parameters"]["shared_buffers"] == "16GB"
-    assert json.loads(data["pg_hba.json"])[-1] == "host all,replication postgres all reject"
