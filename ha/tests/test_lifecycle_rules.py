@@ -122,7 +122,10 @@ def test_what_the_test_scales_down_exists_in_the_product():
         assert Path(ha.__path__[0], name).read_text().count(text) == 1
 
 
-def test_the_status_finds_no_problem_with_the_stand_in_for_the_poolers(settings, monkeypatch):
+def test_the_status_finds_no_problem_with_the_stand_in_for_the_poolers(settings, monkeypatch, tmp_path):
+    (tmp_path / "ca.crt").write_text(poolers.CA.certificate_pem)
+    monkeypatch.setattr("ha.net.tls.MOUNTED", tmp_path)
+    monkeypatch.setattr(poolers, "ROOT", tmp_path)
     monkeypatch.setattr(poolers, "GATEWAY", "127.0.0.1")
     monkeypatch.setattr(poolers, "AGENT_PORT", 0)
     monkeypatch.setattr(poolers, "neighbours", lambda _: {"postgres-0": ""})

@@ -152,11 +152,7 @@ def test_a_rule_admits_only_its_range_and_encryption(instance: Instance) -> None
 
 def test_rejecting_everything_spares_the_platform(instance: Instance) -> None:
     instance.apply("host all all all reject")
-    assert [role for role in ROLES if instance.admits(role, sslmode="require")] == [
-        "repmgr",
-        "monitor",
-        "todo",
-    ]
+    assert [role for role in ROLES if instance.admits(role, sslmode="require")] == ["repmgr", "monitor"]
     assert [
         role for role in ("repmgr", "shop") if instance.admits(role, sslmode="require", replication="true")
     ] == ["repmgr"]

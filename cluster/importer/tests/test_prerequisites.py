@@ -73,4 +73,4 @@ def test_two_closed_policies_are_both_translated():
 )
 def test_the_move_logs_in_as_a_superuser_whose_password_is_in_the_secret(values, user, key):
     move = translated(values, version="14.3.7")[0].value("move")
-    assert (move["from"].rpartition(" user=")[2], move["secret_key"]) == (user, key)
+    assert (move["from"].partition(" user=")[2].split()[0], move["secret_key"]) == (user, key)

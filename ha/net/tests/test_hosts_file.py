@@ -189,13 +189,15 @@ def test_a_lost_query_is_repeated_from_another_port(monkeypatch: pytest.MonkeyPa
         server.bind(("127.0.0.1", 0))
 
         def serve() -> None:
-            for _ in range(2):
-                wire, client = server.recvfrom(512)
+            ports.append(server.recvfrom(512)[1][1])
+            # Answer every later query, as a real server does. On a busy machine, an answer can come too late.
+            while (received := server.recvfrom(512))[0]:
+                wire, client = received
                 ports.append(client[1])
-            query = dns.message.from_wire(wire)
-            answer = dns.message.make_response(query)
-            answer.answer.append(dns.rrset.from_text(query.question[0].name, 5, "IN", "A", "10.0.0.5"))
-            server.sendto(answer.to_wire(), client)
+                query = dns.message.from_wire(wire)
+                answer = dns.message.make_response(query)
+                answer.answer.append(dns.rrset.from_text(query.question[0].name, 5, "IN", "A", "10.0.0.5"))
+                server.sendto(answer.to_wire(), client)
 
         made = dns.resolver.Resolver(configure=False)
         made.nameservers, made.port = ["127.0.0.1"], server.getsockname()[1]
@@ -203,8 +205,11 @@ def test_a_lost_query_is_repeated_from_another_port(monkeypatch: pytest.MonkeyPa
         # A busy machine may need longer than the production timeout of one second.
         monkeypatch.setattr("ha.net.hosts_file.SLOW_S", 10.0)
         _resolver.cache_clear()
-        threading.Thread(target=serve, daemon=True).start()
+        thread = threading.Thread(target=serve, daemon=True)
+        thread.start()
         assert resolve("postgres-0.x", 0.25) == "10.0.0.5"
+        server.sendto(b"", server.getsockname())
+        thread.join()
     _resolver.cache_clear()
     assert ports[0] != ports[1]
 

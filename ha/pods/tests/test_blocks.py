@@ -13,6 +13,7 @@ from ha.pods.absent_instances import AWAY
 from ha.pods.blocks import Marks, block_family, find_blocks
 from ha.pods.rollout_order import LAST
 from ha.pods.unreachable_pods import ServicePod
+from ha.tests.certificates import install, names_of
 
 ME, TODO = "postgres-2", ServicePod("todo-a", "a", 8000, is_ready=False)
 SILENT, ROLLOUT = ("api_server", ME), ("rollout", ME)
@@ -66,6 +67,7 @@ def test_an_agent_without_the_api_server_says_so_until_it_answers(settings, monk
         return answers[0]
 
     monkeypatch.setattr(KubernetesApi, "_answer", answer)
+    install(settings.run, *names_of(settings))
     agent = Agent(replace(settings, me=ME))
     endpoints = Endpoints(agent._instance, agent._decider, agent._tasks.blocks)
 
