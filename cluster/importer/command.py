@@ -188,7 +188,7 @@ def _delivery(args: argparse.Namespace, settings: Path) -> Delivery:
     draft = translate(_release(args, local), args.way)
     if (lost := lost_restrictions(draft)) and not args.drop_pg_hba_conditions:
         raise UsageError(
-            "the settings would admit logins that the release refuses:"
+            "the settings could admit logins that the release refuses:"
             + "".join(f"\n  {one}" for one in lost)
             + "\nRun import again with --drop-pg-hba-conditions. Then restrict addresses with network.clients or "
             "pgpool.source_ranges, TLS with tls.mode, and roles with postgres.pg_hba"

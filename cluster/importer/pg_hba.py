@@ -18,6 +18,9 @@ from synth.settings.value_types import SettingsError
 __all__ = ["lost_restrictions", "source_methods", "translate_rules"]
 
 POSTGRES, PGPOOL = "postgresql.pgHbaConfiguration", "pgpool.poolHbaConfiguration"
+CONFIG_MAPS = {POSTGRES: "postgresql.configurationCM", PGPOOL: "pgpool.configurationCM"}
+"""The keys that name a ConfigMap, which replaces the rules in the values."""
+UNREAD = "its ConfigMap may have such rules; import reads it only with --release and without files"
 FAMILIES = ("0.0.0.0/0", "::/0")
 LOOPBACK = ("127.0.0.1/32", "::1/128", "localhost", "127.0.0.1/255.255.255.255")
 SPELLINGS = {"::0/0": "::/0", "0.0.0.0/0.0.0.0": "0.0.0.0/0", "::/::": "::/0"}
@@ -55,9 +58,10 @@ def translate_rules(draft: Draft) -> None:
 
 
 def lost_restrictions(draft: Draft) -> list[str]:
-    """Return why the settings would admit logins that the release refuses."""
+    """Return why the settings could admit logins that the release refuses."""
+    unread = [f"{key}: {UNREAD}" for key in CONFIG_MAPS.values() if draft.release.text(key)]
     lost = (one for one in draft.remarks if one.key in (POSTGRES, PGPOOL) and one.verdict == "unsupported")
-    return list(dict.fromkeys(f"{one.key}: {one.why}" for one in lost))
+    return list(dict.fromkeys(f"{one.key}: {one.why}" for one in lost)) + unread
 
 
 def source_methods(draft: Draft) -> str:
@@ -71,6 +75,9 @@ def _translated(draft: Draft, key: str) -> list[Rule]:
     """Return the rules for one of the chart's two files. Without any, every role may log in."""
     content = text(draft.take(key)[1])
     if not content.strip():
+        return []
+    if draft.release.text(CONFIG_MAPS[key]):
+        draft.remark(key, "unnecessary", f"the chart uses {CONFIG_MAPS[key]} instead")
         return []
     lines = list(_lines(draft, key, content))
     rules = _of_family(draft, key, [one for one in lines if ":" not in one.address])

@@ -220,11 +220,14 @@ def _workload(part: str, workload: Object, objects: Sequence[Object]) -> Iterato
     for source in items(_container(workload).get("envFrom")):
         yield f"{part}.extraEnvVars{'CM' if at(source, 'configMapRef') else 'Secret'}", True
     for name, volume in _by_name(pod.get("volumes")).items():
-        data = mapping(_find(objects, "ConfigMap", at(volume, "configMap.name")).get("data"))
+        config_map = _find(objects, "ConfigMap", at(volume, "configMap.name"))
+        data = mapping(config_map.get("data"))
         if name == "custom-init-scripts":
             yield f"{part}.initdbScripts", data
         elif name == "postgresql-extended-config":
             yield FILES["override.conf"], "\n".join(text(data[file]) for file in sorted(data))
+        elif name == f"{part}-config" and not config_map:
+            yield f"{part}.configurationCM", at(volume, "configMap.name")
         elif name == f"{part}-config":
             yield from ((FILES[file], content) for file, content in data.items() if file in FILES)
 

@@ -7,7 +7,7 @@ import psycopg2
 import pytest
 import yaml
 
-from cluster.importer import command
+from cluster.importer import command, workloads
 from cluster.importer.pg_hba import lost_restrictions
 from cluster.importer.release import Release
 from cluster.importer.translate import translate
@@ -86,6 +86,23 @@ def test_the_rules_of_pgpool_count_too():
     assert draft_of(values(OPEN) | pgpool).value("postgres.pg_hba") == ["host all report all reject"]
     [why] = lost_restrictions(draft_of(values("host all shop all md5") | pgpool))
     assert "its rules differ" in why
+
+
+@pytest.mark.parametrize("part", ["postgresql", "pgpool"])
+def test_a_config_map_that_cannot_be_read_stops_the_import(part):
+    given = values("host all shop all md5")
+    draft = draft_of(given | {part: given.get(part, {}) | {"configurationCM": "own"}})
+    assert [why.partition(":")[0] for why in lost_restrictions(draft)] == [f"{part}.configurationCM"]
+    assert bool(draft.value("postgres.pg_hba")) == (part == "pgpool")
+
+
+@pytest.mark.parametrize("is_there", [True, False])
+def test_rendered_objects_may_lack_that_config_map(is_there):
+    pod = {"volumes": [{"name": "postgresql-config", "configMap": {"name": "own"}}]}
+    instances = {"metadata": {"name": "old-postgresql"}, "spec": {"template": {"spec": pod}}}
+    config_map = {"kind": "ConfigMap", "metadata": {"name": "own"}, "data": {"pg_hba.conf": OPEN}}
+    draft = translate(workloads.release_of([config_map] * is_there, instances, "rendered.yaml"))
+    assert bool(lost_restrictions(draft)) != is_there
 
 
 @pytest.mark.parametrize(
