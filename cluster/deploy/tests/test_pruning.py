@@ -15,7 +15,8 @@ EVERYTHING = (
     *("todo.enabled=true", "postgres.readers=1", "storage.max_size=1Ti", "databases.shop="),
     *(f"monitoring.{one}=true" for one in ("exporter", "pod_monitor", "alerts", "dashboard")),
     *("roles.shop.namespaces=web", "roles.shop.secret_name=second", "pgpool.extra_service=extra"),
-    *("move.from=host=source user=postgres", "move.secret=source", "move.databases={shop: shop}"),
+    "move.from=host=source user=postgres sslmode=prefer",
+    *("move.secret=source", "move.databases={shop: shop}"),
     *("move.service_selector={app: source}", "move.keep_service=true"),
 )
 NOTHING = "backup.kind=none", "network.policies=none", "tls.secret=own"
