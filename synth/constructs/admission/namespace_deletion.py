@@ -52,7 +52,8 @@ def add_namespace_deletion_policy(chart: Construct, settings: Settings) -> None:
         expression=f"request.kind.kind == 'Namespace' ? {IS_ANNOTATED} : "
         f"!('{FINALIZER}' in oldObject.metadata.?finalizers.orValue([]))",
         message=f"request.kind.kind == 'Namespace' ? '{_refusal(settings)}' : "
-        "'it stays, to protect the namespace from a repeated kubectl delete -f. To remove it on purpose, first run: "
+        "'it stays, to protect the namespace from a repeated kubectl delete -f. Leave it to keep the data. "
+        "To remove it, after which that command CAN DELETE THE DATA without the annotation, first run: "
         f'kubectl patch validatingwebhookconfiguration {webhook} --patch "metadata: {{finalizers: null}}"\'',
     )
 
