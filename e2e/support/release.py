@@ -145,10 +145,9 @@ def manifests_with(settings: Settings, *more: str) -> Path:
 def images_of(release: Settings, commit: str) -> Mapping[str, str]:
     """Map each build target to the image that the release's dist/ uses, with a tag unique to that release."""
     named = manifests.image_names(manifests.documents(release.root / "dist"))
-    return {
-        target: f"{name.partition(':')[0]}:release-{commit[:7]}"
-        for target, name in publish.references(named, None).items()
-    }
+    # From 0.17.0 on, dist/ lacks the demo application, which the tests' presets run.
+    found = {"todo": "kube-flask/todo", **publish.references(named, None)}
+    return {target: f"{name.partition(':')[0]}:release-{commit[:7]}" for target, name in found.items()}
 
 
 def stop_pods(kubectl: Callable[..., str]) -> None:
