@@ -22,7 +22,7 @@ def test_the_production_example_renders_with_the_documented_parameters(tmp_path:
     said: list[str] = []
     load(file=[tmp_path / "my.yaml", tmp_path / "irsa.yaml"], sets=["backup.credentials="], say=said.append)
     settings = load(file=tmp_path / "my.yaml", sets=["kustomization=true"], say=said.append)
-    assert [line for line in said if "derived" not in line and "needs Kubernetes 1.34" not in line] == []
+    assert [line for line in said if "derived" not in line] == []
     write(settings, tmp_path / "dist")
     docs = documents(tmp_path / "dist")
     assert {"PodMonitor", "PrometheusRule"} <= {one["kind"] for one in docs}
