@@ -20,7 +20,7 @@ from ha.databases.access import GRANTS, access_changes, unrecorded, without_ledg
 from ha.databases.access_rules import Private
 from ha.databases.access_watch import AccessWatch
 from ha.databases.declared import Declared, DeclaredSource
-from ha.databases.deleted_entries import deleted_roles, deletions, left_behind
+from ha.databases.deleted_entries import DECLARED, deleted_roles, deletions, left_behind
 from ha.databases.extensions import create_extension
 from ha.databases.object_grants import ObjectGrants, Wanted
 from ha.databases.pending_statements import (
@@ -110,6 +110,10 @@ REOPENED = (
 UNREADABLE = (
     "the agents' ConfigMap cannot be read, so databases and roles stay as they are; apply the manifests again"
 )
+UNCONFIRMED = (
+    "this primary's settings lack a role and may be outdated, so databases and roles stay as they are until it has"
+    " read the agents' ConfigMap from the API server"
+)
 Session = psycopg2.extensions.connection
 
 
@@ -139,6 +143,7 @@ class Databases:
         self.copies, self._grants = SecretCopies(secrets.api), ObjectGrants()
         self._watch = AccessWatch(self._session)
         self._leads: Epoch | None = None
+        self._leads_since = 0.0
         self._wanted: tuple[Declared, Mapping[str, str]] | None = None
         self._refreshed_in: Epoch | None = None
         self._settled: tuple[Declared, Mapping[str, str], Catalog, set[str]] | None = None
@@ -198,12 +203,12 @@ class Databases:
         leads = me.primary_in_epoch if me.role == "primary" else None
         if leads != self._leads:
             self._leads, self._wanted, self._lost = leads, None, {}
-            self._watch = AccessWatch(self._session)
+            self._leads_since, self._watch = time.monotonic(), AccessWatch(self._session)
             self.close()
             self.begins.set()
         if leads is None:
             return
-        declared = self._source.now
+        is_current, declared = self._source.current_at >= self._leads_since, self._source.now
         wanted = declared, self._secrets.passwords(declared.roles)
         if wanted == self._wanted and time.monotonic() < self._due_at:
             return
@@ -213,7 +218,7 @@ class Databases:
         try:
             self._home = self._home or self._session("repmgr")
             self._forget_dumped(self._home, wanted[1])
-            self._reconcile(self._home, *wanted)
+            self._reconcile(self._home, *wanted, is_current=is_current)
             self._abandoned.now(_abandoned(self._home, declared))
         except psycopg2.Error as error:
             self.close()
@@ -233,12 +238,17 @@ class Databases:
             self._changed |= {name: (passwords.get(name, ""), float("-inf")) for name in self._dumped}
             self._dumped = set()
 
-    def _reconcile(self, session: Session, declared: Declared, passwords: Mapping[str, str]) -> None:
+    def _reconcile(
+        self, session: Session, declared: Declared, passwords: Mapping[str, str], *, is_current: bool
+    ) -> None:
         moving = _moving(session, declared)
         for number in range(ROUNDS):
             self._seen = seen = read_catalog(session)
-            if declared.is_default and deleted_roles(declared, seen):
-                self._problems.now({"settings": UNREADABLE})
+            deleted = deleted_roles(declared, seen)
+            # The former primary may have had newer settings, and a role that they added must not be locked out.
+            may_be_outdated = not is_current and any(Item(DECLARED, name) in seen.applied for name in deleted)
+            if may_be_outdated or (declared.is_default and deleted):
+                self._problems.now({"settings": UNREADABLE if declared.is_default else UNCONFIRMED})
                 self._settled = None
                 return
             if number == 0:

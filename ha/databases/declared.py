@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import logging
+import math
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -198,6 +200,8 @@ class DeclaredSource:
         self._folder = config.parent
         self._read = self._mounted()
         self._now = self._read or TODO
+        self.current_at = -math.inf
+        """The monotonic time at which the settings were last known to be current."""
 
     @property
     def now(self) -> Declared:
@@ -206,15 +210,17 @@ class DeclaredSource:
 
     def refresh(self) -> Declared:
         """Read the settings again. If they cannot be read, the last ones stay in effect."""
-        former, self._read = self._read, self._mounted()
+        began, former, self._read = time.monotonic(), self._read, self._mounted()
         try:
             self._now = _parsed(tuple(self.api.config_map(self._config_map).items()))
         except (ApiError, ValueError) as error:
             log.debug("the mounted files are used: %s", error)
             # Use the mounted files only once they change. Until then they may be older than the API server's last
             # answer.
-            if self._read is not None and self._read != former:
-                self._now = self._read
+            if self._read is None or self._read == former:
+                return self._now
+            self._now = self._read
+        self.current_at = began
         return self._now
 
     def _mounted(self) -> Declared | None:

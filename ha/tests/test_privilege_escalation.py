@@ -74,7 +74,7 @@ TABLES = "SELECT oid FROM pg_class WHERE relkind IN ('r', 'm', 't') AND oid >= 1
 
 class FixedSource(DeclaredSource):
     def __init__(self, declared: Declared) -> None:
-        self._now = declared
+        self._now, self.current_at = declared, float("inf")
 
 
 @dataclass

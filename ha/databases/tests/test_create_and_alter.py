@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -43,7 +44,7 @@ class Settings(DeclaredSource):
     """A source of settings that the test can change."""
 
     def __init__(self) -> None:
-        self._now = DECLARED
+        self._now, self.current_at = DECLARED, math.inf
 
 
 class World:

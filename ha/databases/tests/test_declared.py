@@ -46,6 +46,23 @@ def test_the_api_server_is_preferred_and_changed_files_count_while_it_is_down(tm
     assert list(source.refresh().databases) == ["newest"]
 
 
+def test_only_an_answer_or_changed_files_show_that_the_settings_are_current(tmp_path: Path) -> None:
+    server = Server()
+    mount(tmp_path, "old")
+    source = DeclaredSource(server, tmp_path / "ha.json")
+
+    def confirms() -> bool:
+        before = source.current_at
+        source.refresh()
+        return source.current_at > before
+
+    assert not confirms()
+    mount(tmp_path, "new")
+    assert [confirms(), confirms()] == [True, False]
+    server.files = said("new")
+    assert confirms()
+
+
 def test_an_older_releases_config_map_declares_only_todo(tmp_path: Path) -> None:
     assert DeclaredSource(Server(), tmp_path / "ha.json").refresh() == TODO
     assert Declared.parse({"ha.json": "{}"}) == TODO

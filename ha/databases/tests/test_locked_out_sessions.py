@@ -1,5 +1,6 @@
 """On a real primary and standby: which changes of the settings end a role's login and sessions, and which must not."""
 
+import time
 from contextlib import ExitStack, closing
 from dataclasses import replace
 
@@ -10,6 +11,7 @@ from ha.databases import create_and_alter, pending_statements
 from ha.databases.declared import Database, Declared, Role
 from ha.databases.locked_out_sessions import LockedOutSessions
 from ha.databases.tests.test_create_and_alter import World, verifier
+from ha.postgres.monitoring.status import NodeStatus
 from ha.tests.local_postgres import await_row, local_postgres, rows, standby_of
 
 pytestmark = [pytest.mark.full, pytest.mark.privileges]
@@ -99,6 +101,18 @@ def test_an_open_transaction_does_not_keep_the_login(world, ending):
     world.follow(declared(**ENDINGS[ending]))
     assert are_open([blocker]) == [False]
     world.databases._failed = {}
+    world.follow()
+    assert (world.logs_in("leaver"), world.databases.problems) == (False, ())
+
+
+def test_a_new_primary_locks_no_role_out_before_it_has_read_the_settings(world):
+    sessions = world.sessions("leaver")
+    world.settings.current_at = time.monotonic()
+    world.databases.follow(NodeStatus("postgres-1", "standby"))
+    world.follow(declared())
+    assert (world.lets_in("leaver", "leaver", "shop"), are_open(sessions)) == ("yes", [True, True])
+    assert world.databases.problems == (create_and_alter.UNCONFIRMED,)
+    world.settings.current_at = time.monotonic()
     world.follow()
     assert (world.logs_in("leaver"), world.databases.problems) == (False, ())
 
