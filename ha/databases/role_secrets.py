@@ -16,7 +16,7 @@ from ha.base.credentials import decoded
 from ha.base.settings import Secrets, SettingsError
 from ha.databases.client_host import ClientHost, with_hostaddr
 from ha.databases.declared import Role
-from ha.databases.tls_keys import ca_keys, tls_changes
+from ha.databases.tls_keys import ca_keys, rotated_tls_changes, tls_changes
 from ha.net.kubernetes import ApiError, KubernetesApi
 
 __all__ = ["KEY", "Problems", "RoleSecrets", "filled", "outdated"]
@@ -103,7 +103,7 @@ class RoleSecrets:
             try:
                 self._read_secret(name, role, update_keys=update_keys)
                 if update_keys and role.twin_of in roles:
-                    self._update_rotated(f"{roles[role.twin_of].secret}-current", role)
+                    self._update_rotated(f"{roles[role.twin_of].secret}-current", role, self._values[name])
                 self._read[name] = role
             except (ApiError, SettingsError) as error:
                 known, silent = name in self._known, isinstance(error, ApiError) and not error.answered
@@ -141,7 +141,7 @@ class RoleSecrets:
             values = self._change(role.secret, values, changes)
         self._values[name] = values
 
-    def _update_rotated(self, secret: str, twin: Role) -> None:
+    def _update_rotated(self, secret: str, twin: Role, of_twin: Mapping[str, bytes]) -> None:
         """Update the TLS keys in the Secret that `kube-flask rotate --role` writes. Raises ApiError."""
         try:
             values, is_ours = self.api.secret(secret)
@@ -151,7 +151,7 @@ class RoleSecrets:
                 return
             raise
         if is_ours:
-            self._change(secret, values, tls_changes(twin.keys, values, ca_keys()))
+            self._change(secret, values, rotated_tls_changes(twin.keys, values, of_twin, ca_keys()))
 
     def _change(
         self, secret: str, values: dict[str, bytes], changes: Mapping[str, str | None]

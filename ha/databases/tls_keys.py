@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from ha.net import tls
 
-__all__ = ["CA_KEYS", "SSLMODE", "ca_keys", "tls_changes"]
+__all__ = ["CA_KEYS", "SSLMODE", "ca_keys", "rotated_tls_changes", "tls_changes"]
 
 CA_KEYS = tls.CA_FILE, "DATABASE_CA"
 """The first is for a volume. The second is for `envFrom`, because a shell drops variables whose name has a dot."""
@@ -40,3 +40,19 @@ def tls_changes(
         return changes if SSLMODE in values else changes | {SSLMODE: REQUIRE}
     is_ours = option.encode() in values.get(URL, b"") and values.get(SSLMODE) == REQUIRE.encode()
     return changes | {SSLMODE: None} if is_ours else changes
+
+
+def rotated_tls_changes(
+    keys: Mapping[str, str],
+    values: Mapping[str, bytes],
+    of_twin: Mapping[str, bytes],
+    ca: Mapping[str, bytes],
+) -> dict[str, str | None]:
+    """Return the same for a `-current` Secret.
+
+    Its URLs change only at a rotation, so they do not show whose `PGSSLMODE` it has. Ours goes with the twin role's.
+    """
+    changes = tls_changes(keys, values, ca)
+    changes = {key: text for key, text in changes.items() if text is not None}
+    is_optional = f"sslmode={REQUIRE}" not in keys.get(URL, "") and SSLMODE not in of_twin
+    return changes | {SSLMODE: None} if is_optional and values.get(SSLMODE) == REQUIRE.encode() else changes

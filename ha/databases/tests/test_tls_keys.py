@@ -10,7 +10,7 @@ from ha.base.settings import Secrets
 from ha.databases.declared import Role
 from ha.databases.role_secrets import RoleSecrets
 from ha.databases.tests.test_role_secrets import KEYS, Server, stored
-from ha.databases.tls_keys import tls_changes
+from ha.databases.tls_keys import rotated_tls_changes, tls_changes
 from ha.net import tls
 from ha.net.kubernetes import ApiError
 
@@ -33,6 +33,25 @@ ROLES = {"shop": Role("db-shop", KEYS), "shop_2": Role("db-shop-2", KEYS, twin_o
 def test_pgsslmode_follows_the_mode(had: str, wants: str, sslmode: bytes | None, changes: object) -> None:
     values = {"jdbc-uri": had.encode()} | ({"PGSSLMODE": sslmode} if sslmode else {})
     assert tls_changes({"jdbc-uri": wants}, values, {}) == changes
+
+
+@pytest.mark.parametrize("had", [PREFER, REQUIRE])
+@pytest.mark.parametrize(
+    ("wants", "sslmode", "of_twin", "changes"),
+    [
+        (REQUIRE, None, b"require", {"PGSSLMODE": "require"}),
+        (REQUIRE, b"require", None, {}),
+        (PREFER, b"require", None, {"PGSSLMODE": None}),
+        pytest.param(PREFER, b"require", b"require", {}, id="the user's own require"),
+        pytest.param(PREFER, b"verify-full", None, {}, id="the user's stricter value"),
+    ],
+)
+def test_pgsslmode_of_a_rotated_secret_does_not_depend_on_the_mode_at_its_rotation(
+    had: str, wants: str, sslmode: bytes | None, of_twin: bytes | None, changes: object
+) -> None:
+    values = {"jdbc-uri": had.encode()} | ({"PGSSLMODE": sslmode} if sslmode else {})
+    twin = {"PGSSLMODE": of_twin} if of_twin else {}
+    assert rotated_tls_changes({"jdbc-uri": wants}, values, twin, {}) == changes
 
 
 @pytest.mark.parametrize(
