@@ -19,6 +19,7 @@ from rich.console import Console
 
 from cluster.operations.installation import STATEFUL_SET, Installation, find
 from cluster.operations.pods import ALL, INSTANCES, POOLERS, Pods, Secret, Task, encoded
+from cluster.operations.role_keys import roles_with_all_keys
 from cluster.operations.rotate_platform_passwords import PlatformRotation
 from cluster.operations.status import site_phase
 from cluster.settings import Settings
@@ -96,7 +97,7 @@ def rotate(
     config = pods.get("configmap", installation.named("ha"))
     if servers is None or config is None:
         raise StepFailed(f"kube-flask is not installed in {installation}")
-    roles = json.loads(config["data"].get("databases.json", "{}")).get("roles", {})
+    roles = roles_with_all_keys(json.loads(config["data"].get("databases.json", "{}")))
     _require_possible(pods, json.loads(config["data"].get("ha.json", "{}")), role)
     if role is None:
         tasks, message = _plan_internal(pods, _mounted_secret(servers), roles)

@@ -11,6 +11,7 @@ from cluster.kubectl import Kubectl, KubectlError
 from cluster.operations import contexts
 from cluster.operations.installation import CONFIG_MAP, STATEFUL_SET, Installation, installation_of
 from cluster.operations.inventory import is_ready
+from cluster.operations.role_keys import roles_with_all_keys
 from cluster.operations.status import site_state
 from cluster.settings import Settings
 from cluster.shell import Shell, StepFailed
@@ -172,7 +173,7 @@ def _sites(config_maps: Sequence[Any], program: tuple[str, ...], cluster: str) -
         config = json.loads(data.get("ha.json", "{}"))
         if item["metadata"]["name"] == installation.named(CONFIG_MAP) and "site" in config:
             # The regions may reach the same bucket through different endpoints.
-            backup, roles = config["backup"], json.loads(data["databases.json"])["roles"]
+            backup, roles = config["backup"], roles_with_all_keys(json.loads(data["databases.json"]))
             repository = backup["kind"], backup["bucket"], backup.get("path", f"/{config['cluster']}")
             secrets = {role: about["secret"] for role, about in roles.items() if about["secret"]}
             keys = {role: roles[role].get("keys", {}) for role in secrets}

@@ -5,6 +5,7 @@ import json
 import pytest
 from cdk8s import App, Chart
 
+from cluster.operations.role_keys import roles_with_all_keys
 from cluster.operations.rotate_passwords import login_pair
 from cluster.shell import StepFailed
 from ha.databases.declared import Declared
@@ -65,6 +66,17 @@ def test_the_job_and_the_agents_agree_on_the_keys_and_no_password_is_generated_f
         doc for doc in docs if "variables" in doc.get("spec", {}) and "copies" in doc["metadata"]["name"]
     ]
     assert '"username"' in policy["spec"]["variables"][-1]["expression"]
+
+
+def test_rotate_writes_every_key_of_a_roles_secret():
+    roles = {"blog": {"secret_keys": {"dsn": "libpq-uri"}}, "blog_2": {"twin_of": "blog"}}
+    settings = from_mapping({"databases": {"blog": {}}, "roles": roles})
+    declared, made = role_secrets.databases_json(settings), role_secrets.secrets(settings)
+    for login in login_pair(roles_with_all_keys(declared), "blog"):
+        assert login.keys == {
+            key: text.replace("pgpool-rw.", "pgpool.") for key, text in made[login.secret].items()
+        }
+        assert {"LIBPQ_URL", "dsn"} <= login.keys.keys()
 
 
 def test_rotate_writes_the_extra_keys_and_refuses_a_password_from_another_secret(docs):

@@ -1,0 +1,28 @@
+"""Read the key templates of the roles' Secrets from the agents' ConfigMap."""
+
+from collections.abc import Mapping
+from typing import Any
+
+__all__ = ["roles_with_all_keys"]
+
+
+def roles_with_all_keys(declared: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the roles of databases.json, each with the templates of all its Secret's keys.
+
+    A role's entry lacks the newer keys, such as `LIBPQ_URL`. They get the entry's host, which every certificate has.
+    """
+    shared = declared.get("role_secrets", {}).get("keys", {})
+
+    def completed(role: Mapping[str, Any]) -> Mapping[str, Any]:
+        if not (shared and (own := role.get("keys"))):
+            return role
+        keys = {
+            key: text.replace(shared["host"], own["host"])
+            .replace("{user}", own["user"])
+            .replace("{dbname}", own["dbname"])
+            for key, text in shared.items()
+        }
+        repeated = {key: keys[other] for key, other in role.get("secret_keys", {}).items()}
+        return {**role, "keys": keys | repeated}
+
+    return {name: completed(role) for name, role in declared.get("roles", {}).items()}
