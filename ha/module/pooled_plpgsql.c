@@ -37,7 +37,7 @@ typedef struct
 	TransactionId real_xmin;
 	bool names_types, has_backslash;
 	SearchPathMatcher *schemas;
-	LocalTransactionId temporary_tables;
+	LocalTransactionId temporary_tables, used_in;
 	bool conforms;
 } Compiled;
 
@@ -86,8 +86,11 @@ update_xmins(Oid function)
 	{
 		Compiled *one = dlist_container(Compiled, node, each.cur);
 
-		/* A running function is this client's, as on a plain server. PostgreSQL could not free it either. */
-		if (CACHED(one->function)->use_count == 0)
+		/*
+		 * A function that runs, or that this transaction has used, is this client's, as on a plain server. An open query
+		 * may also point to it, and PostgreSQL 17 would run the remains of a compilation that has failed.
+		 */
+		if (CACHED(one->function)->use_count == 0 && one->used_in != MyProc->vxid.lxid)
 			CACHED(one->function)->fn_xmin = would_compile_differently(one) ? InvalidTransactionId : one->real_xmin;
 	}
 }
@@ -126,7 +129,10 @@ note_function(PLpgSQL_function *function)
 	for (MemoryContextCallback *each = function->fn_cxt->reset_cbs; each; each = each->next)
 	{
 		if (each->func == forget_function)
+		{
+			((Compiled *) each->arg)->used_in = MyProc->vxid.lxid;
 			return;
+		}
 	}
 
 	HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function->fn_oid));
@@ -147,6 +153,7 @@ note_function(PLpgSQL_function *function)
 		.has_backslash = strchr(source, '\\'),
 		.schemas = GetSearchPathMatcher(function->fn_cxt),
 		.temporary_tables = temporary_tables(),
+		.used_in = MyProc->vxid.lxid,
 		.conforms = standard_conforming_strings,
 	};
 	MemoryContextRegisterResetCallback(function->fn_cxt, &record->when_dropped);

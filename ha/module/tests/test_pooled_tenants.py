@@ -1,6 +1,7 @@
 """Clients with different schemas or settings share a server connection's prepared statements and functions."""
 
 import ctypes
+from contextlib import suppress
 
 import psycopg2
 import pytest
@@ -179,6 +180,19 @@ def test_a_function_that_calls_itself_in_another_schema_is_compiled_once(ports):
         rows(client, "SELECT nested(2)")
     # Each compilation reports that it truncates the long name.
     assert len(client.notices) == 1
+
+
+def test_a_function_keeps_its_types_for_the_rest_of_a_transaction(ports):
+    define(ports, f"p prices.price%TYPE := {EXACT}", "p")
+    for client in (ports.direct(options="-c search_path=reals"), tenant(ports, "reals")):
+        rows(client, "BEGIN; DECLARE open CURSOR FOR SELECT public.f() FROM generate_series(1, 2)")
+        assert value(client, "FETCH open") == "1.2345679"
+        rows(client, "SAVEPOINT before; SET LOCAL search_path = pg_catalog")
+        with suppress(psycopg2.Error):
+            rows(client, "SELECT public.f()")
+        rows(client, "ROLLBACK TO before")
+        assert value(client, "FETCH open") == "1.2345679"
+        assert value(client, "SET LOCAL search_path = numerics; SELECT public.f()") == "1.2345679"
 
 
 def test_a_procedure_that_names_types_can_commit(ports):
