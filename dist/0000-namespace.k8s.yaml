@@ -813,7 +813,7 @@ spec:
         scope: "*"
   validations:
     - expression: "request.kind.kind == 'Namespace' ? oldObject.metadata.?annotations[?'kube-flask/volumes'].orValue('') == 'delete' : !('kube-flask/keeps-data' in oldObject.metadata.?finalizers.orValue([]))"
-      messageExpression: "request.kind.kind == 'Namespace' ? 'the namespace was not deleted because it holds all data and passwords. To delete the data of every deployment in it on purpose: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask' : 'it stays, to protect the namespace from a repeated kubectl delete -f. To remove it on purpose, first run: kubectl patch validatingwebhookconfiguration kube-flask-keeps-data --patch \"metadata: {finalizers: null}\"'"
+      messageExpression: "request.kind.kind == 'Namespace' ? 'the namespace was not deleted because it holds all data and passwords. To delete the data of every deployment in it on purpose: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask' : 'it stays, to protect the namespace from a repeated kubectl delete -f. Leave it to keep the data. To remove it, after which that command CAN DELETE THE DATA without the annotation, first run: kubectl patch validatingwebhookconfiguration kube-flask-keeps-data --patch \"metadata: {finalizers: null}\"'"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
