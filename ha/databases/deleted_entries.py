@@ -38,7 +38,8 @@ def deletions(declared: Declared, adopted: Collection[str], seen: Catalog) -> It
     """
     owners = {one.owner for one in declared.databases.values()}
     marks = {Item(DECLARED, name): {} if name in owners else OWNS_NOTHING for name in declared.roles}
-    for item, spec in (marks | {Item(LISTED, name): {} for name in declared.databases}).items():
+    marks |= {Item(LISTED, name): {} for name in declared.databases}
+    for item, spec in marks.items():
         is_applied = seen.before(Item("role" if item.is_of_role else "database", item.name)) is not None
         if is_applied and seen.before(item) != spec:
             yield Change(item, spec)
