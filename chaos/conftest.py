@@ -17,6 +17,7 @@ from chaos.clients.postgres import Endpoint, Login, alive, parameters
 from chaos.targets.clients import FOLDER
 from chaos.targets.clients_in_pod import ROOT
 from chaos.targets.dsn import DsnTarget
+from ha.tests.certificates import turn_on_tls
 from ha.tests.local_postgres import BINARIES, local_postgres
 
 Aim = Callable[..., DsnTarget]
@@ -78,7 +79,10 @@ def postgres(new_database: Callable[[Path], None]) -> Iterator[Postgres]:
 
     with local_postgres(without_passwords, *OPTIONS) as server:
         server.query(ROLES)
-        found = Postgres(Endpoint("127.0.0.1", server.port), Login("todo", "", "postgres", "tests"))
+        turn_on_tls(server)
+        # The tests' proxies read the protocol.
+        login = Login("todo", "", "postgres", "tests", {"sslmode": "disable"})
+        found = Postgres(Endpoint("127.0.0.1", server.port), login)
         prepare([found.endpoint], found.login)
         yield found
 

@@ -56,7 +56,7 @@ class LockedOutSessions:
             [(now, roles, databases)] = self._query(RECORDS, ())
         except psycopg2.errors.UndefinedTable:
             return
-        self._closed_at = {oid: self._closed_at.get(oid, now) for oid in databases}
+        self._closed_at = {oid: self._closed_at.get(oid) or now for oid in databases}
         closed = self._closed_at
         if not (roles or closed):
             return

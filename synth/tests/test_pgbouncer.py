@@ -22,7 +22,8 @@ from synth.tests.platform import Platform, ha_json
 LIMIT = "pgpool.resources.memory_limit"
 HOST = "pgpool-rw.shop.svc.corp.internal"
 URI = f"postgresql://shop:a%2Fb@{HOST}:6432/shop"
-JDBC_URI = f"jdbc:postgresql://{HOST}:6432/shop?connectTimeout=5&tcpKeepAlive=true&user=shop&password=a%2Fb"
+JDBC_OPTIONS = "connectTimeout=5&tcpKeepAlive=true&sslmode=require"
+JDBC_URI = f"jdbc:postgresql://{HOST}:6432/shop?{JDBC_OPTIONS}&user=shop&password=a%2Fb"
 POOLED = {
     "pooled-host": HOST,
     "pooled-port": "6432",
