@@ -20,7 +20,7 @@ from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import CONNECT_S, log_in, pgpool_endpoints, primary, psql
-from e2e.support.tls_proxy import tls_proxy
+from e2e.support.tls_proxy import tls_proxy, unverified_tls
 from ha.databases.scram import challenge
 
 NAME = "orders"
@@ -286,7 +286,7 @@ def run_in_pooler(target: KindTarget, kubectl: Kubectl, script: str) -> str:
     return kubectl("exec", pod.name, "--container=pgpool", "--", "python3", "-c", PRELUDE + script)
 
 
-@pytest.mark.parametrize("user", ["todo", "postgres"])
+@pytest.mark.parametrize("user", ["todo", "monitor"])
 def test_the_scram_challenge_uses_the_servers_salt_and_iterations(
     target: KindTarget, kubectl: Kubectl, measured: Measured, user: str
 ) -> None:
@@ -294,7 +294,7 @@ def test_the_scram_challenge_uses_the_servers_salt_and_iterations(
     primary_name = primary(target).name
     [verifier] = psql(kubectl, primary_name, f"SELECT rolpassword FROM pg_authid WHERE rolname = '{user}'")
     for pool in pgpool_endpoints(target):
-        salt, iterations = challenge(pool.host, pool.port, user, CONNECT_S)
+        salt, iterations = challenge(pool.host, pool.port, user, CONNECT_S, unverified_tls())
         measured("scram_iterations", iterations)
         assert iterations >= MIN_ITERATIONS
         assert verifier.startswith(f"SCRAM-SHA-256${iterations}:{base64.b64encode(salt).decode()}$")

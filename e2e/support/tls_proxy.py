@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 from chaos.clients.postgres import Endpoint
 
-__all__ = ["tls_proxy", "tls_socket"]
+__all__ = ["tls_proxy", "tls_socket", "unverified_tls"]
 
 TIMEOUT_S = 30
 RECORD = 1 << 14
@@ -20,14 +20,19 @@ BOUND, UNBOUND = b"SCRAM-SHA-256-PLUS\0", b"SCRAM-SHA-256-NONE\0"
 """libpq without TLS refuses a server that offers channel binding, and ignores a mechanism that it does not know."""
 
 
-def tls_socket(endpoint: Endpoint) -> ssl.SSLSocket:
-    """Return a connection that is ready for the startup packet. Raises OSError."""
+def unverified_tls() -> ssl.SSLContext:
+    """Return the context of a client with `sslmode=require`."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
+def tls_socket(endpoint: Endpoint) -> ssl.SSLSocket:
+    """Return a connection that is ready for the startup packet. Raises OSError."""
     with socket.create_connection((endpoint.host, endpoint.port), TIMEOUT_S) as plain:
         plain.sendall(SSL_REQUEST)
         assert plain.recv(1) == b"S"
-        return context.wrap_socket(plain)
+        return unverified_tls().wrap_socket(plain)
 
 
 @contextmanager

@@ -151,7 +151,9 @@ def test_a_new_role_secret_has_the_pgbouncer_keys(variant: Callable[[str], Platf
     assert (values["port"], values["PGPORT"]) == ("5432", "5432")
 
 
-@pytest.mark.parametrize(("ours", "written"), [(True, {"db-shop": POOLED}), (False, {})])
+@pytest.mark.parametrize(
+    ("ours", "written"), [(True, {"db-shop": POOLED | {"PGSSLMODE": "require"}}), (False, {})]
+)
 def test_the_primary_adds_the_pgbouncer_keys_to_a_secret_of_an_earlier_release(
     variant: Callable[[str], Platform], ours: bool, written: dict[str, dict[str, str]]
 ) -> None:
