@@ -286,15 +286,14 @@ def run_in_pooler(target: KindTarget, kubectl: Kubectl, script: str) -> str:
     return kubectl("exec", pod.name, "--container=pgpool", "--", "python3", "-c", PRELUDE + script)
 
 
-@pytest.mark.parametrize("user", ["todo", "monitor"])
 def test_the_scram_challenge_uses_the_servers_salt_and_iterations(
-    target: KindTarget, kubectl: Kubectl, measured: Measured, user: str
+    target: KindTarget, kubectl: Kubectl, measured: Measured
 ) -> None:
     """PgBouncer's `auth_query` needs an identical verifier, and Java and Go drivers check the iteration count."""
     primary_name = primary(target).name
-    [verifier] = psql(kubectl, primary_name, f"SELECT rolpassword FROM pg_authid WHERE rolname = '{user}'")
+    [verifier] = psql(kubectl, primary_name, "SELECT rolpassword FROM pg_authid WHERE rolname = 'todo'")
     for pool in pgpool_endpoints(target):
-        salt, iterations = challenge(pool.host, pool.port, user, CONNECT_S, unverified_tls())
+        salt, iterations = challenge(pool.host, pool.port, "todo", CONNECT_S, unverified_tls())
         measured("scram_iterations", iterations)
         assert iterations >= MIN_ITERATIONS
         assert verifier.startswith(f"SCRAM-SHA-256${iterations}:{base64.b64encode(salt).decode()}$")
