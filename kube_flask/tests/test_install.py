@@ -255,10 +255,9 @@ def test_a_release_pins_its_images_by_digest(checkout: Path, python: Path, tmp_p
     run("bash", checkout / ".github/workflows/publish.sh", env={**os.environ, **variables, "PATH": path})
     text = (checkout / "build/release/kube-flask.yaml").read_text()
     images = {line.split()[-1] for line in text.splitlines() if line.strip().startswith("image: ")}
-    assert images == {
-        f"{variables['REGISTRY']}/{name}:1.2@sha256:{digest}" for name, digest in DIGESTS.items()
-    }
-    assert text.count("kind: Deployment") == 2
+    pinned = {name: f"{variables['REGISTRY']}/{name}:1.2@sha256:{digest}" for name, digest in DIGESTS.items()}
+    assert images == {pinned["postgres"], pinned["pgpool"]}
+    assert text.count("kind: Deployment") == 1
     signed = output.read_text().splitlines()[1:-1]
     assert signed == [f"{digest}  {variables['REGISTRY']}/{name}" for name, digest in DIGESTS.items()]
     assert (tmp_path / "log").read_text().count("--platform linux/amd64,linux/arm64") == 3
@@ -267,3 +266,5 @@ def test_a_release_pins_its_images_by_digest(checkout: Path, python: Path, tmp_p
     environment = {"PATH": os.defpath, "HOME": str(tmp_path)}
     default = run(python.parent / "kube-flask", "synth", "--out", "-", cwd=tmp_path, env=environment)
     assert text == f"---\n{default}"
+    with_demo = "synth", "--set", "todo.enabled=true", "--out", "-"
+    assert pinned["todo"] in run(python.parent / "kube-flask", *with_demo, cwd=tmp_path, env=environment)
