@@ -26,6 +26,10 @@ def other(settings: Settings, kubectl: Kubectl, tmp_path: Path) -> Iterator[Othe
 
 
 def refusal(other: OtherDeployment) -> str:
+    # With backup.namespace, the user supplies the passphrase of that volume.
+    if not other("get", "namespace", NAMESPACE, "--ignore-not-found"):
+        other("create", "namespace", NAMESPACE)
+    other("create", "secret", "generic", "kube-flask-backup", "--from-literal=password=of-the-absent-volume")
     done = other.deploy(*ABSENT, options=SOON)
     text = " ".join((done.stdout + done.stderr).split())
     assert done.returncode == 1, text
