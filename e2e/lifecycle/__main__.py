@@ -4,9 +4,10 @@ import os
 import sys
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 from cluster import docker
-from cluster.images import builder, packages
+from cluster.images import builder, newer_majors, packages
 from cluster.offline import base, sources
 from cluster.settings import Settings, cache_dir
 from cluster.shell import Shell, StepFailed
@@ -26,6 +27,7 @@ ISOLATION = (
 """The capabilities let the test create namespaces, mounts and a bridge inside the container."""
 
 
+@patch.dict(os.environ, {newer_majors.TEST_SOURCE: "1"})
 def image(logs: Path) -> str:
     """Return the image's name. Raises StepFailed."""
     settings = replace(Settings(root=ROOT, cache=cache_dir(os.environ)), major=max(MAJORS))
