@@ -18,6 +18,7 @@ from chaos.clients.postgres import Endpoint
 from chaos.deadlines import DEADLINES
 from chaos.experiment import load
 from chaos.target import TargetError
+from chaos.targets.clients import Clients
 from chaos.targets.health import WORKLOADS
 from chaos.targets.kind import KindTarget
 from cluster import manifests
@@ -164,8 +165,13 @@ def platform(target: KindTarget, settings: Settings, kubectl: Kubectl) -> Platfo
 
 
 @pytest.fixture
-def versions(platform: Platform, request: pytest.FixtureRequest) -> Iterator[Versions]:
+def versions(
+    platform: Platform, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Versions]:
     """Install the release of the given commit on new volumes. Afterwards, make sure the current version runs again."""
+    if request.param != COMMIT:
+        # The oldest releases have no TLS.
+        monkeypatch.setattr(Clients, "options", {"sslmode": "prefer", "gssencmode": "disable"})
     settings = platform.settings
     release = manifests_of(platform.shell, settings, request.param)
     both = Versions(release, manifests.folder(settings))
