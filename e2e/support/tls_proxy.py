@@ -3,19 +3,18 @@
 import select
 import socket
 import ssl
-import struct
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 from chaos.clients.postgres import Endpoint
+from ha.databases.scram import SSL_REQUEST
 
 __all__ = ["tls_proxy", "tls_socket", "unverified_tls"]
 
 TIMEOUT_S = 30
 RECORD = 1 << 14
 """The largest TLS record. Reading this much leaves nothing in OpenSSL's buffer, where select() would not see it."""
-SSL_REQUEST = struct.pack("!ii", 8, 80877103)
 BOUND, UNBOUND = b"SCRAM-SHA-256-PLUS\0", b"SCRAM-SHA-256-NONE\0"
 """libpq without TLS refuses a server that offers channel binding, and ignores a mechanism that it does not know."""
 

@@ -15,13 +15,13 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import cache
 
+from ha.databases.scram import SSL_REQUEST
 from ha.pgpool.move_relay import CLOSED, STARTUP_S, Destination, Relay, Stream, listen, open_stream, pipe
 
 __all__ = ["SOCKET_FOLDER", "Source"]
 
 SOCKET_FOLDER = "@kube-flask-source"
 """PgBouncer's `host` for the tunnel. The socket is in the abstract namespace, so no file is left behind."""
-SSL_REQUEST = (8).to_bytes(4) + (80877103).to_bytes(4)
 
 
 @dataclass(frozen=True)
