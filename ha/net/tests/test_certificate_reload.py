@@ -39,8 +39,8 @@ def test_an_expiry_is_reported_until_a_renewal_ends_it_at_once(
 ) -> None:
     ca = x509.new_ca("short", NOW - DAY, 11 * DAY) if ca_ends_first else OURS
     mount(mounted, x509.leaf(names_of(settings), NOW - DAY, (50 if ca_ends_first else 11) * DAY, ca), ca)
-    told: list[bool] = []
-    shown = Certificate(settings, lambda: told.append(True))
+    reloads: list[bool] = []
+    shown = Certificate(settings, lambda: reloads.append(True))
     [metric] = certificate_reload.expiry(settings.run)
     assert round(metric.samples[0].value / 86400) == 10
     shown.check(NOW + 7 * DAY)
@@ -52,7 +52,7 @@ def test_an_expiry_is_reported_until_a_renewal_ends_it_at_once(
     assert caplog.text.count("has expired") == 1
     mount(mounted, new := x509.leaf(names_of(settings), NOW, 90 * DAY, ANOTHER), ANOTHER)
     shown.check(NOW + 12 * DAY)
-    assert (shows(settings, new), shown.warnings(), told) == (True, [], [True])
+    assert (shows(settings, new), shown.warnings(), reloads) == (True, [], [True])
     assert stat.S_IMODE((settings.run / "tls.key").stat().st_mode) == 0o600
 
 
