@@ -24,9 +24,11 @@ def newest_image(name: str) -> str:
     if shutil.which("docker"):
         listing = ["docker", "images", "--format={{.Tag}}", image]
         tags = subprocess.run(listing, check=True, stdout=subprocess.PIPE, text=True).stdout.split()
-    if not (tag := next((one for one in tags if "-pg" not in one and one != "<none>"), "")):
+    # The upgrade tests build the images of earlier releases, which are then the newest.
+    current = [one for one in tags if "-pg" not in one and one != "<none>" and not one.startswith("release-")]
+    if not current:
         pytest.skip(f"there is no image {image}; run `make images`")
-    return f"{image}:{tag}"
+    return f"{image}:{current[0]}"
 
 
 @cache
