@@ -22,12 +22,12 @@ AUTH = ("--auth-local=trust", "--auth-host=scram-sha-256")
 FEATURES_OF_FOLDERS = {
     "app": ("todo",),
     "chaos": ("chaos",),
-    "cluster": ("deploy",),
-    "cluster/importer": ("move",),
-    "cluster/oncall": ("commands",),
-    "cluster/operations": ("commands",),
-    "cluster/sites": ("site",),
-    "cluster/storage_class": ("storage",),
+    "kube_flask/commands/import_": ("move",),
+    "kube_flask/commands": ("commands",),
+    "kube_flask/commands/deploy": ("deploy",),
+    "kube_flask/installation": ("commands",),
+    "kube_flask/commands/site": ("site",),
+    "kube_flask/commands/grow/storage_class": ("storage",),
     "docs": ("commands",),
     "ha": ("failover",),
     "ha/backup": ("backup", "restore"),
@@ -50,6 +50,9 @@ FEATURES_OF_FOLDERS = {
     "synth": ("deploy",),
 }
 """A unit test lies beside its code, so it gets the feature marks of the nearest folder. e2e/ marks each module."""
+
+collect_ignore = ["kube_flask/chaos", "kube_flask/synth"]
+"""These are symbolic links to the top-level folders, whose tests would otherwise run twice."""
 
 # A failed assertion in the end-to-end tests' helpers then shows its values, as one in a test does.
 pytest.register_assert_rewrite("e2e")

@@ -12,11 +12,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import get_args
 
-from chaos.bench import plan
-from chaos.experiment import LoadKind, names
-from chaos.mutants.table import MUTANTS
-from chaos.pairs.plan import CONDITIONS, EVENTS
-from chaos.settings import SettingsError
+from kube_flask.chaos.bench import plan
+from kube_flask.chaos.experiment import LoadKind, names
+from kube_flask.chaos.mutants.table import MUTANTS
+from kube_flask.chaos.pairs.plan import CONDITIONS, EVENTS
+from kube_flask.chaos.settings import SettingsError
 
 EPILOG = "exit codes: 0 passed, 1 failed, 2 bad input or unusable target, 3 invalid run, 130 interrupted"
 ON_ANY_TARGET = ("run", "saturated", "soak", "replay", "heal")

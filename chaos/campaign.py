@@ -16,13 +16,13 @@ from pathlib import Path
 
 from rich.table import Table
 
-from chaos.checkers.verdict import Verdict
-from chaos.experiment import Experiment, FaultStep
-from chaos.origin import Origin
-from chaos.progress import Progress, RunError
-from chaos.report.results import Result, Series, add, lines, of_verdict, unique, verdict_path
-from chaos.run import run_experiment
-from chaos.target import Target, TargetError
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.experiment import Experiment, FaultStep
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.progress import Progress, RunError
+from kube_flask.chaos.report.results import Result, Series, add, lines, of_verdict, unique, verdict_path
+from kube_flask.chaos.run import run_experiment
+from kube_flask.chaos.target import Target, TargetError
 
 MAX_CONSECUTIVE_INVALID = 3
 """Give up after this many consecutive invalid runs: the machine is too busy, or a fault cannot be healed."""

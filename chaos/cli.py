@@ -18,13 +18,14 @@ from pathlib import Path
 
 from rich.console import Console
 
-from chaos.arguments import DISRUPTIVE, EPILOG, RESTORE, add_commands, check_target_options
-from chaos.campaign import BASE, SINGLE, SOAK, Campaign, Round, rounds, table
-from chaos.checkers.judge import judge
-from chaos.checkers.verdict import Verdict
-from chaos.clients.open_files import allow_many_connections
-from chaos.clients.scheduling import prefer_this_process
-from chaos.experiment import (
+from kube_flask.base.signals import interrupted_by_signals
+from kube_flask.chaos.arguments import DISRUPTIVE, EPILOG, RESTORE, add_commands, check_target_options
+from kube_flask.chaos.campaign import BASE, SINGLE, SOAK, Campaign, Round, rounds, table
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.clients.open_files import allow_many_connections
+from kube_flask.chaos.clients.scheduling import prefer_this_process
+from kube_flask.chaos.experiment import (
     KIND_ONLY,
     NEED_LOOP_DEVICES,
     Experiment,
@@ -33,10 +34,10 @@ from chaos.experiment import (
     load,
     names,
 )
-from chaos.history import stream
-from chaos.origin import Origin
-from chaos.pairs.plan import draw, replay_arguments
-from chaos.progress import (
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.pairs.plan import draw, replay_arguments
+from kube_flask.chaos.progress import (
     FOUND,
     INVALID,
     PASSED,
@@ -47,11 +48,10 @@ from chaos.progress import (
     show,
     worst,
 )
-from chaos.report.results import ReportError, series_of
-from chaos.run import check, described, run_experiment, served
-from chaos.settings import Settings, SettingsError, exclusive_lock, from_environment
-from chaos.target import HasDisks, Target, TargetError
-from cluster.signals import interrupted_by_signals
+from kube_flask.chaos.report.results import ReportError, series_of
+from kube_flask.chaos.run import check, described, run_experiment, served
+from kube_flask.chaos.settings import Settings, SettingsError, exclusive_lock, from_environment
+from kube_flask.chaos.target import HasDisks, Target, TargetError
 from kube_flask.typed import typed
 
 INTERRUPTED = 130
@@ -135,17 +135,17 @@ def _target(context: CommandContext, args: argparse.Namespace) -> Target:
     settings, say = context.settings, context.progress.note
     check_target_options(args)
     if args.dsn:
-        from chaos.targets.dsn import DsnTarget
+        from kube_flask.chaos.targets.dsn import DsnTarget
 
         commands = {name: getattr(args, name) for name in ("inject", "heal", "ready")}
         return DsnTarget(args.dsn, **commands, password=settings.pg_password, say=say)
     if args.on == "gke":
-        from chaos.targets.gke.gke_target import open_gke
+        from kube_flask.chaos.targets.gke.gke_target import open_gke
 
         return open_gke(args, say)
-    from chaos.code_hash import deployed_code
-    from chaos.targets.clients import role_of
-    from chaos.targets.kind import KindTarget
+    from kube_flask.chaos.code_hash import deployed_code
+    from kube_flask.chaos.targets.clients import role_of
+    from kube_flask.chaos.targets.kind import KindTarget
 
     # A run with another bound, or of a user's file, can have a shipped experiment's name. It must not count as one.
     is_custom = args.command == "run" and (args.bound or args.experiment not in names())
@@ -154,7 +154,7 @@ def _target(context: CommandContext, args: argparse.Namespace) -> Target:
 
 
 def _named_for_role(experiment: Experiment, args: argparse.Namespace) -> Experiment:
-    from chaos.targets.clients import role_of
+    from kube_flask.chaos.targets.clients import role_of
 
     role = role_of(args.user, args.database, args.secret)
     return experiment.with_faults(experiment.faults, role.named(experiment.name))
@@ -183,12 +183,12 @@ def _adapt_to_target(experiment: Experiment, args: argparse.Namespace, progress:
     if args.dsn or args.on == "gke":
         _refuse_faults_of_kind(experiment)
     if args.on == "gke":
-        from chaos.targets.gke.gke_target import check_holds
+        from kube_flask.chaos.targets.gke.gke_target import check_holds
 
         check_holds(experiment)
     if not args.dsn:
         return _named_for_role(experiment, args)
-    from chaos.targets.dsn import for_endpoint, hosts_in
+    from kube_flask.chaos.targets.dsn import for_endpoint, hosts_in
 
     fitted, notes = for_endpoint(
         experiment, command=bool(args.inject), sessions=not args.no_sessions, hosts=hosts_in(args.dsn)
@@ -203,7 +203,7 @@ def _adapt_to_target(experiment: Experiment, args: argparse.Namespace, progress:
 def _run(context: CommandContext, args: argparse.Namespace) -> int:
     """Run an experiment once, or until it has --repeats valid runs."""
     if args.experiment == RESTORE:
-        from chaos.restore_experiment import run_once
+        from kube_flask.chaos.restore_experiment import run_once
 
         if args.publish:
             raise SettingsError(f"`run {RESTORE}` has no series of results; leave out --publish.")
@@ -230,7 +230,7 @@ def _saturated(context: CommandContext, args: argparse.Namespace) -> int:
 
 def _replay(context: CommandContext, args: argparse.Namespace) -> int:
     """Inject the faults of a recorded history again, with the same timing."""
-    from chaos.faults.plan import plan_of
+    from kube_flask.chaos.faults.plan import plan_of
 
     with _readable(args.history):
         pairs = replay_arguments(stream(args.history))
@@ -262,7 +262,7 @@ def _campaign(
 ) -> int:
     experiment = _adapt_to_target(experiment, args, context.progress)
     if args.dry_run and args.on == "gke":
-        from chaos.targets.gke.dry_run import dry_run
+        from kube_flask.chaos.targets.gke.dry_run import dry_run
 
         dry_run(args, context.say, experiment)
         return PASSED
@@ -296,8 +296,8 @@ def _soak(context: CommandContext, args: argparse.Namespace) -> int:
         raise SettingsError("A soak has no --dry-run: try it with `run` and one experiment.")
     if args.dsn:
         raise SettingsError("A soak needs --on kind; with --dsn, try `run command --repeats N`.")
-    from chaos.faults.kinds import KINDS
-    from chaos.faults.plan import random_plan, single_plan
+    from kube_flask.chaos.faults.kinds import KINDS
+    from kube_flask.chaos.faults.plan import random_plan, single_plan
 
     name, ended = SINGLE if args.single else SOAK, list[Round]()
     base = _named_for_role(load(BASE).slowed(args.share).with_faults((), name), args)
@@ -326,9 +326,9 @@ def _soak(context: CommandContext, args: argparse.Namespace) -> int:
 
 def _pairs(context: CommandContext, args: argparse.Namespace) -> int:
     """Play pairs of a condition and an event, and print a table of what their clients lost."""
-    from chaos.pairs import summary
-    from chaos.pairs.run import run_pairs
-    from chaos.targets.kind import KindTarget
+    from kube_flask.chaos.pairs import summary
+    from kube_flask.chaos.pairs.run import run_pairs
+    from kube_flask.chaos.targets.kind import KindTarget
 
     planned, rows = draw(args.seed, args.pairs), list[summary.Row]()
     total = sum(len(one.events) for one in planned)
@@ -382,7 +382,7 @@ def _readable(path: Path) -> Iterator[None]:
 def _heal(context: CommandContext, args: argparse.Namespace) -> int:
     """Undo every fault that an earlier run left behind."""
     if args.dry_run and args.on == "gke":
-        from chaos.targets.gke.dry_run import dry_run
+        from kube_flask.chaos.targets.gke.dry_run import dry_run
 
         dry_run(args, context.say)
         return PASSED
@@ -393,7 +393,7 @@ def _heal(context: CommandContext, args: argparse.Namespace) -> int:
 
 def _move_volumes(context: CommandContext, args: argparse.Namespace) -> int:
     """Move the volumes of the kind cluster onto loop devices, or back."""
-    from chaos.targets.kind import KindTarget
+    from kube_flask.chaos.targets.kind import KindTarget
 
     is_attach = args.action == "attach"
     with exclusive_lock(context.settings), KindTarget(context.settings.cluster) as target:
@@ -404,19 +404,19 @@ def _move_volumes(context: CommandContext, args: argparse.Namespace) -> int:
 
 
 def _report(context: CommandContext, args: argparse.Namespace) -> int:
-    from chaos.report.results_page import report
+    from kube_flask.chaos.report.results_page import report
 
     return report(context.settings.cluster.root, args)
 
 
 def _mutants(context: CommandContext, args: argparse.Namespace) -> int:
-    from chaos.mutants.run import try_mutants
+    from kube_flask.chaos.mutants.run import try_mutants
 
     return try_mutants(context.settings, context.console, context.progress, args)
 
 
 def _bench(context: CommandContext, args: argparse.Namespace) -> int:
-    from chaos.bench.command import bench
+    from kube_flask.chaos.bench.command import bench
 
     return bench(context.settings, context.progress, args)
 

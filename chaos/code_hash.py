@@ -13,14 +13,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from chaos.mutants.table import MARK
-from cluster import manifests
-from cluster.content import Stamp, content_key, files_of
-from cluster.images import builder
-from cluster.kubectl import Kubectl, KubectlError
-from cluster.offline import sources
-from cluster.settings import Settings
-from cluster.shell import Shell, StepFailed
+from kube_flask.base import manifests
+from kube_flask.base.content import Stamp, content_key, files_of
+from kube_flask.base.kubectl import Kubectl, KubectlError
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.chaos.mutants.table import MARK
+from kube_flask.images import builder
+from kube_flask.offline import sources
 
 COMPARED = ("StatefulSet", "Deployment", "ConfigMap", "PodDisruptionBudget")
 REGENERATE = "make prove ARGS=--report"

@@ -12,13 +12,13 @@ import pytest
 from hypothesis import HealthCheck, settings
 from psycopg2.extensions import connection
 
-from chaos.clients.ledger import prepare, rows
-from chaos.clients.postgres import Endpoint, Login, alive, parameters
-from chaos.targets.clients import FOLDER
-from chaos.targets.clients_in_pod import ROOT
-from chaos.targets.dsn import DsnTarget
 from ha.tests.certificates import turn_on_tls
 from ha.tests.local_postgres import BINARIES, local_postgres
+from kube_flask.chaos.clients.ledger import prepare, rows
+from kube_flask.chaos.clients.postgres import Endpoint, Login, alive, parameters
+from kube_flask.chaos.targets.clients import FOLDER
+from kube_flask.chaos.targets.clients_in_pod import ROOT
+from kube_flask.chaos.targets.dsn import DsnTarget
 
 Aim = Callable[..., DsnTarget]
 
@@ -103,12 +103,12 @@ def passwords(postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 @pytest.fixture
 def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten a run's waits and poll intervals."""
-    monkeypatch.setattr("chaos.run.STEADY_S", 0.2)
-    monkeypatch.setattr("chaos.run.POLL_S", 0.05)
-    monkeypatch.setattr("chaos.observers.watch.HEALTH_S", 0.1)
-    monkeypatch.setattr("chaos.targets.gke.clients.SYNC_S", 0.5)
+    monkeypatch.setattr("kube_flask.chaos.run.STEADY_S", 0.2)
+    monkeypatch.setattr("kube_flask.chaos.run.POLL_S", 0.05)
+    monkeypatch.setattr("kube_flask.chaos.observers.watch.HEALTH_S", 0.1)
+    monkeypatch.setattr("kube_flask.chaos.targets.gke.clients.SYNC_S", 0.5)
     # Other tests may keep the machine busy. A late load generator must not invalidate these runs.
-    monkeypatch.setattr("chaos.checkers.gaps.LATE_S", 10.0)
+    monkeypatch.setattr("kube_flask.chaos.checkers.gaps.LATE_S", 10.0)
 
 
 @pytest.fixture

@@ -15,8 +15,8 @@ from typing import Annotated, Any, Literal, get_args
 import yaml
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, field_validator, model_validator
 
-from chaos.deadlines import DEADLINES
-from chaos.events import PATIENT
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import PATIENT
 
 FOLDER = Path(__file__).parent / "experiments"
 SHARE_TESTED = 0.05

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from queue import SimpleQueue
 
-from chaos.events import Event, dump, parse
+from kube_flask.chaos.events import Event, dump, parse
 
 DECODER = json.JSONDecoder()
 """Faster than json.loads, whose encoding detection and whitespace skipping take as long as parsing the line."""

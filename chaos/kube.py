@@ -35,8 +35,8 @@ from lightkube.resources.discovery_v1 import EndpointSlice
 from lightkube.resources.policy_v1 import PodDisruptionBudget
 from lightkube.types import PatchType
 
-from chaos.events import Budget
-from chaos.target import TargetError
+from kube_flask.chaos.events import Budget
+from kube_flask.chaos.target import TargetError
 
 MANAGER = "kube-flask-chaos"
 TIMEOUT_S = 5.0

@@ -14,10 +14,10 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from chaos.checkers.verdict import Verdict
-from chaos.events import Decision, Event, Eviction, FaultMark, Health, Run, Sample, Status
-from chaos.history import stream
-from cluster.signals import signals_deferred
+from kube_flask.base.signals import signals_deferred
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.events import Decision, Event, Eviction, FaultMark, Health, Run, Sample, Status
+from kube_flask.chaos.history import stream
 from kube_flask.typed import typed
 
 HEAL = {

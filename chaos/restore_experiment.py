@@ -20,24 +20,24 @@ from typing import Any
 
 import yaml
 
-from chaos.campaign import new_history
-from chaos.checkers.history_index import kind_of
-from chaos.checkers.judge import judge
-from chaos.checkers.restored import Call, restored
-from chaos.checkers.verdict import RESTORED, Finding, Verdict
-from chaos.deadlines import DEADLINES
-from chaos.events import Operation
-from chaos.experiment import Experiment, load
-from chaos.history import stream
-from chaos.progress import SILENT, Progress
-from chaos.run import check, recording, recover
-from chaos.settings import Settings, SettingsError
-from chaos.target import RestoreFailed, Target, TargetError, wait_until
-from chaos.targets.health import STATUS
-from chaos.targets.kind import KindTarget
-from cluster.images.builder import loaded_tags
-from cluster.settings import Settings as ClusterSettings
-from cluster.shell import Shell, StepFailed
+from kube_flask.base.settings import Settings as ClusterSettings
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.chaos.campaign import new_history
+from kube_flask.chaos.checkers.history_index import kind_of
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.checkers.restored import Call, restored
+from kube_flask.chaos.checkers.verdict import RESTORED, Finding, Verdict
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Operation
+from kube_flask.chaos.experiment import Experiment, load
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.progress import SILENT, Progress
+from kube_flask.chaos.run import check, recording, recover
+from kube_flask.chaos.settings import Settings, SettingsError
+from kube_flask.chaos.target import RestoreFailed, Target, TargetError, wait_until
+from kube_flask.chaos.targets.health import STATUS
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.images.builder import loaded_tags
 
 NAME = "restore"
 EXPERIMENT = Path(__file__).parent / f"{NAME}.yaml"

@@ -18,17 +18,17 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
-from chaos.checkers.judge import judge
-from chaos.checkers.verdict import Verdict
-from chaos.clients.ledger import one_line_error
-from chaos.clients.scheduling import priority_initializer
-from chaos.deadlines import DEADLINES
-from chaos.events import FaultMark, Present, Run
-from chaos.experiment import Experiment, ExperimentError, FaultStep
-from chaos.history import History, stream
-from chaos.observers.watch import HealthObserver, Running, Watch, health_problems
-from chaos.progress import HEAL, SILENT, Progress, RunError, while_healing
-from chaos.target import (
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.clients.ledger import one_line_error
+from kube_flask.chaos.clients.scheduling import priority_initializer
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import FaultMark, Present, Run
+from kube_flask.chaos.experiment import Experiment, ExperimentError, FaultStep
+from kube_flask.chaos.history import History, stream
+from kube_flask.chaos.observers.watch import HealthObserver, Running, Watch, health_problems
+from kube_flask.chaos.progress import HEAL, SILENT, Progress, RunError, while_healing
+from kube_flask.chaos.target import (
     MARK,
     BulkWork,
     Fault,

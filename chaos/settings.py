@@ -9,8 +9,8 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from cluster.settings import Settings as ClusterSettings
-from cluster.settings import cache_dir
+from kube_flask.base.settings import Settings as ClusterSettings
+from kube_flask.base.settings import cache_dir
 
 
 class SettingsError(ValueError):

@@ -11,12 +11,12 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
-from chaos.events import Present
-from chaos.history import History
-from cluster.waiting import WaitTimeout, attempts, wait_for
+from kube_flask.base.waiting import WaitTimeout, attempts, wait_for
+from kube_flask.chaos.events import Present
+from kube_flask.chaos.history import History
 
 if TYPE_CHECKING:
-    from chaos.experiment import Experiment, LoadKind, PgbenchLoad
+    from kube_flask.chaos.experiment import Experiment, LoadKind, PgbenchLoad
 
 
 MARK = "chaos"

@@ -15,25 +15,25 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.judge import judge
-from chaos.clients.open_files import allow_many_connections
-from chaos.code_hash import deployed_code
-from chaos.experiment import SHARE_TESTED, Experiment, load
-from chaos.history import stream
-from chaos.observers.kubernetes import LOGS_S
-from chaos.run import Recording, recording
-from chaos.target import TargetError
-from chaos.targets.kind import KindTarget
-from cluster.images import builder
-from cluster.settings import PRESETS, Settings, cache_dir, for_preset
-from cluster.shell import StepFailed
 from e2e.support.evidence import folder_of, save_diagnostics
 from e2e.support.injector import injecting
 from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import crashes, wait_healthy
 from e2e.support.results import Recorder, ResultsError, kept
 from e2e.support.single_node import as_documented
-from synth.settings import RELEASE
+from kube_flask.base.settings import PRESETS, Settings, cache_dir, for_preset
+from kube_flask.base.shell import StepFailed
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.clients.open_files import allow_many_connections
+from kube_flask.chaos.code_hash import deployed_code
+from kube_flask.chaos.experiment import SHARE_TESTED, Experiment, load
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.observers.kubernetes import LOGS_S
+from kube_flask.chaos.run import Recording, recording
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.images import builder
+from kube_flask.synth.settings import RELEASE
 
 ROOT = Path(__file__).parent.parent
 BUILD = ROOT / "build"

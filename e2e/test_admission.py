@@ -7,19 +7,19 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.deploy import admission, objects
-from cluster.deploy.tests.test_trusted_ca import LEAF, STRANGER
-from cluster.kubectl import Kubectl as PlainKubectl
-from cluster.manifests import documents
-from cluster.operations import service_proxy
-from cluster.settings import Settings
 from e2e.support import helm
 from e2e.support.helm import Release
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.pod_policy import BASELINE, create, enforced, refusal
 from e2e.support.waiting import eventually
+from kube_flask.base.kubectl import Kubectl as PlainKubectl
+from kube_flask.base.manifests import documents
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.commands.deploy import admission, objects
+from kube_flask.commands.deploy.tests.test_trusted_ca import LEAF, STRANGER
+from kube_flask.installation import service_proxy
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 

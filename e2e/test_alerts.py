@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from e2e.support.prometheus import NEEDS_APT, prometheus_binary
-from synth.alerts import rules
-from synth.settings.load import load
+from kube_flask.synth.alerts import rules
+from kube_flask.synth.settings.load import load
 
 pytestmark = [pytest.mark.full, pytest.mark.status, NEEDS_APT]
 

@@ -13,13 +13,6 @@ from typing import Any
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.faults.name_servers import place_name_server
-from chaos.targets.kind import KindTarget
-from cluster.images import builder
-from cluster.kind import load_images
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.applications.attempts import REQUEST_S, STORED, Outcome, Writer
 from e2e.applications.images import image
 from e2e.applications.plain_postgres import restart_under
@@ -28,6 +21,13 @@ from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.planned_work import injected
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults.name_servers import place_name_server
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.images import builder
+from kube_flask.kind import load_images
 
 pytestmark = [pytest.mark.full, pytest.mark.clients, MULTI_NODE]
 

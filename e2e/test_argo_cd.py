@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.support.argo_cd import Application, State, argo_cd, documented_application
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.version_images import load_newest
 from e2e.support.waiting import eventually
-from synth.settings.versions import DEFAULT, MAJORS
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.synth.settings.versions import DEFAULT, MAJORS
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy]
 

@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.experiment import SHARE_TESTED, LoadKind, load
-from chaos.run import inject_under_load
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_healthy
 from e2e.support.small_volume import fill, free_space, small_volume
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.experiment import SHARE_TESTED, LoadKind, load
+from kube_flask.chaos.run import inject_under_load
+from kube_flask.chaos.targets.kind import KindTarget
 
 BLACKOUT = load("blackout").slowed(SHARE_TESTED)
 SPARE_MB = 400

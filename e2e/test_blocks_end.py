@@ -7,15 +7,15 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.faults.network import NodeRules, PacketsDropped, Rule
-from chaos.kube import PodInfo
-from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE
 from e2e.support.deletions import deletion_errors
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pod_uids, primary, status, switch_over, wait_healthy
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults.network import NodeRules, PacketsDropped, Rule
+from kube_flask.chaos.kube import PodInfo
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.switchover, MULTI_NODE]
 

@@ -15,16 +15,16 @@ from pathlib import Path
 import pytest
 import yaml
 
-from cluster.images import contents
-from cluster.offline import base, sources
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support import own_engine
 from e2e.support.documented import CommandRunner
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import uninstall
 from e2e.support.registry import PASSWORD, USER, Registry, pulled_by, running_with_tls
-from synth.settings import RELEASE
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.images import contents
+from kube_flask.offline import base, sources
+from kube_flask.synth.settings import RELEASE
 
 pytestmark = [
     pytest.mark.full,

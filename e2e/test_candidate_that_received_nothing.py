@@ -5,12 +5,12 @@ Both primaries end up with the same timeline ID. The cluster must still tell the
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_new_primary, wait_reelected
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 

@@ -8,13 +8,13 @@ from functools import partial
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.run import Recording
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, switch_over, wait_new_primary
 from e2e.support.waiting import TRANSIENT_ERRORS, eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.run import Recording
+from kube_flask.chaos.targets.kind import KindTarget
 
 NAME = "e2e_changes"
 """The name of the slot and of its dedicated database. A logical slot decodes one database."""

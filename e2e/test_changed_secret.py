@@ -9,13 +9,13 @@ from contextlib import contextmanager
 import pytest
 import requests
 
-from chaos.target import MARK
-from chaos.targets.health import WORKLOADS
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pgpool_endpoints, pod_uids, primary, psql, query, wait_healthy
 from e2e.support.waiting import eventually
+from kube_flask.chaos.target import MARK
+from kube_flask.chaos.targets.health import WORKLOADS
+from kube_flask.chaos.targets.kind import KindTarget
 
 SECRET = "kube-flask"
 INSTANCE_CREDENTIALS = "postgres-password", "repmgr-password", "peer-token"

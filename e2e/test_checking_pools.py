@@ -8,10 +8,6 @@ from functools import partial
 
 import pytest
 
-from chaos.clients.postgres import Endpoint
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from chaos.targets.kind_entry import answers
 from e2e.clients import pools
 from e2e.clients.open_sessions import secret_variables
 from e2e.conftest import MULTI_NODE, Measured
@@ -22,6 +18,10 @@ from e2e.support.planned_work import injected, roll_out
 from e2e.support.platform import log_in, primary, switch_over, wait_healthy
 from e2e.support.waiting import eventually
 from e2e.support.writers import Attempt, Writers, write
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.chaos.targets.kind_entry import answers
 
 pytestmark = [pytest.mark.full, pytest.mark.switchover, MULTI_NODE]
 LOGINS, ERROR_LENGTH = 4, 200

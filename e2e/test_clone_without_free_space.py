@@ -4,13 +4,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import PROMOTE, primary, psql
 from e2e.support.small_volume import free_mb, small_volume
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.storage, pytest.mark.only_on("kind")]
 

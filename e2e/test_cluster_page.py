@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 import requests
 
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.conftest import BUILD
 from e2e.support.browser import Browser, browser
 from e2e.support.kubectl import Kubectl
 from e2e.support.planned_work import injected
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = pytest.mark.todo
 

@@ -4,10 +4,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.platform import assert_no_primary, primary
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 ALONE_S = 30
 """How long a lone instance is watched: long enough for a wrong self-promotion to show."""

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 import requests
 
-from cluster import tools
-from cluster.offline import wheels
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.documented import COMPOSE, LOCAL, CommandRunner, blocks
 from ha.tests.local_postgres import free_port
+from kube_flask.base import tools
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.offline import wheels
 
 pytestmark = pytest.mark.only_on("kind")
 PROJECT = "kube-flask-e2e"

@@ -8,12 +8,12 @@ from functools import partial
 
 import pytest
 
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, pgbouncer_endpoints, primary, psql
 from e2e.support.waiting import eventually
 from ha.tests.busy_clients import busy_clients
 from ha.tests.local_postgres import rows as execute
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 NAME, ROLE, PASSWORD = "budgets", "budget_service", "a second role"

@@ -5,11 +5,11 @@ import subprocess
 
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.site_repository import PASSPHRASE
 from e2e.support.upgraded_deployment import SETTINGS, UpgradedDeployment
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 POD = "postgres-0"
 ONE = *SETTINGS, "postgres.nodes=1"

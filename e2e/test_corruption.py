@@ -6,13 +6,13 @@ from functools import partial
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.faults.pages import DATABASE, DROP, PREPARE, READ, ROWS, overwrite
-from chaos.targets.kind import KindTarget
 from e2e.support.command_line import output_of
 from e2e.support.kubectl import Kubectl, Refused, since_now
 from e2e.support.platform import primary, psql, status, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults.pages import DATABASE, DROP, PREPARE, READ, ROWS, overwrite
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.storage]
 

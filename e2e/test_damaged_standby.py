@@ -2,11 +2,11 @@
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 BASE = "/var/lib/postgresql/pgdata/base"
 CLONED = "decision clone: it cannot open its databases"

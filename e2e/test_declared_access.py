@@ -6,13 +6,13 @@ import sys
 import psycopg2
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.clients.declared import CREATED_S, declared
 from e2e.conftest import BUILD
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full, pytest.mark.databases]
 

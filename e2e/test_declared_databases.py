@@ -16,14 +16,14 @@ from urllib.parse import quote
 import psycopg2
 import pytest
 
-from chaos.clients.postgres import Endpoint, Login, parameters
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.clients.declared import DECLARED, applied
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pgpool_endpoints, pod_uids, primary, wait_new_primary
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint, Login, parameters
+from kube_flask.chaos.targets.kind import KindTarget
 
 APPLICATIONS = "shop", "blog"
 CREATED_S = 60

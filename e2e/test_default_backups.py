@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.operations.partial_restore import scratch_job
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall, wait_deleted
 from e2e.support.release import COMMIT, images_of, load_release
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.commands.restore.partial_restore import scratch_job
 
 pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.only_on("kind")]
 

@@ -9,11 +9,6 @@ from functools import partial
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster.kind.apply import APPLY
-from cluster.manifests import folder
-from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared
 from e2e.clients.page import sections
 from e2e.conftest import BUILD
@@ -21,6 +16,11 @@ from e2e.support.documented import ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import kube_flask_command, primary, status, wait_healthy
 from e2e.support.waiting import eventually
+from kube_flask.base.manifests import folder
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind.apply import APPLY
 
 pytestmark = pytest.mark.status
 

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.targets.kind import KindTarget
-from cluster.kind.apply import APPLY
-from cluster.manifests import folder
-from cluster.settings import Settings
 from e2e.support.command_line import kube_flask_deploy
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.platform import wait_healthy
+from kube_flask.base.manifests import folder
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind.apply import APPLY
 
 DIST = Path(__file__).parent.parent / "dist"
 MERGED = {

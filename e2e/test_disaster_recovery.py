@@ -14,11 +14,6 @@ from typing import Any
 import pytest
 import yaml
 
-from cluster.images import builder
-from cluster.kind import load_images
-from cluster.offline import conda
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.clients.page import sections
 from e2e.support.documented import APPLY_STEPS, ROOT, CommandRunner
 from e2e.support.kubectl import Kubectl
@@ -26,6 +21,11 @@ from e2e.support.other_deployment import OtherDeployment
 from e2e.support.seaweedfs import Bucket, seaweedfs
 from e2e.support.upgraded_deployment import DATABASE, NEW, OLD, UpgradedDeployment
 from e2e.support.version_images import REPOSITORY, load_version_images, version_tag
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.images import builder
+from kube_flask.kind import load_images
+from kube_flask.offline import conda
 
 pytestmark = [
     pytest.mark.full,

@@ -2,11 +2,11 @@
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_new_primary
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 # Commits without waiting for a standby, so that the table exists only on the old primary, like an unacknowledged write.
 LOCAL_COMMIT = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n")

@@ -8,9 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import (
     pgbouncer_endpoints,
@@ -22,6 +19,9 @@ from e2e.support.platform import (
 )
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = pytest.mark.failover
 

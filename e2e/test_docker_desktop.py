@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from chaos.events import Machine
-from chaos.history import stream
-from chaos.observers import recorder, watch
-from chaos.run import inject_under_load
-from chaos.targets import kind_entry
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.conftest import Recorded
 from e2e.support.http_writers import with_http_writers
 from e2e.support.platform import primary, wait_healthy
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.events import Machine
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.observers import recorder, watch
+from kube_flask.chaos.run import inject_under_load
+from kube_flask.chaos.targets import kind_entry
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.chaos, pytest.mark.only_on("kind")]
 

@@ -9,9 +9,6 @@ import psycopg2
 import pytest
 import yaml
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared
 from e2e.clients.programs import PAGE, PROGRAMS, Running
 from e2e.conftest import BUILD, Measured
@@ -21,6 +18,9 @@ from e2e.support.platform import primary, wait_new_primary
 from e2e.support.waiting import eventually
 from ha.databases.client_host import SETTLED_S
 from ha.net.tls import CA_FILE, MOUNTED
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.clients, pytest.mark.only_on("kind"), pytest.mark.no_faults]
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured, Recorded
 from e2e.support.http_writers import assert_all_served, with_http_writers
 from e2e.support.platform import primary, wait_new_primary
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 
 @pytest.mark.only_on("kind")

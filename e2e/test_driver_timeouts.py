@@ -8,9 +8,6 @@ from functools import partial
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from chaos.targets.kind_entry import answers
 from e2e.clients import pools, timeouts
 from e2e.clients.open_sessions import secret_variables
 from e2e.clients.timeouts import CREATE, TABLE, Drivers
@@ -20,6 +17,9 @@ from e2e.support.node_ports import READY_PGBOUNCERS_PORT, READY_POOLERS_PORT, ex
 from e2e.support.planned_work import injected
 from e2e.support.platform import primary, query, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.chaos.targets.kind_entry import answers
 
 pytestmark = [pytest.mark.full, pytest.mark.clients, MULTI_NODE]
 

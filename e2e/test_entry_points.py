@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pgbouncer_endpoints, pgpool_endpoints, primary, psql, query
 from e2e.support.waiting import eventually
+from kube_flask.chaos.targets.kind import KindTarget
 
 EXPORT = shlex.join(["export", json.dumps({"run": "1", "database": "todo", "new_name": "copy"})])
 ENTRY_POINTS = ("ha node", "ha pool", "ha store", "ha prove")

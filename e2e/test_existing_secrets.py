@@ -8,14 +8,14 @@ from contextlib import closing
 import psycopg2
 import pytest
 
-from chaos.clients.postgres import Endpoint
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared
 from e2e.conftest import BUILD
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import CONNECT_S, primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full, pytest.mark.databases]
 

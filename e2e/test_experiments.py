@@ -7,11 +7,11 @@ from collections.abc import Iterable
 
 import pytest
 
-from chaos.experiment import load
-from chaos.run import inject_under_load
-from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE, Recorded
 from e2e.support.platform import primary
+from kube_flask.chaos.experiment import load
+from kube_flask.chaos.run import inject_under_load
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.chaos, pytest.mark.failover]
 

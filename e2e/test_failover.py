@@ -5,15 +5,15 @@ from functools import partial
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.events import Decision
-from chaos.history import stream
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured, Recorded
 from e2e.support.http_writers import assert_all_served, with_http_writers
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_new_primary
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Decision
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = pytest.mark.failover
 

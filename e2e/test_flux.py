@@ -9,8 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.support import flux
 from e2e.support.documented import gitops_example
 from e2e.support.flux import Flux
@@ -18,6 +16,8 @@ from e2e.support.flux_programs import CONTROLLERS
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall, wait_deleted
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 

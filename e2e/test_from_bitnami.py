@@ -9,15 +9,15 @@ from pathlib import Path
 import psycopg2.errors
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared, namespace
 from e2e.clients.page import sections
 from e2e.conftest import Measured
 from e2e.support.documented import APPLY_STEPS, ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 

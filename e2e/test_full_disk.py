@@ -4,13 +4,13 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import primaries, primary, psql, status, wait_healthy, wait_new_primary
 from e2e.support.small_volume import fill, free_mb, free_space, small_volume
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = pytest.mark.storage
 

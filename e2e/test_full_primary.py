@@ -8,11 +8,11 @@ from functools import partial
 import psycopg2
 import pytest
 
-from chaos.clients.postgres import Endpoint, open_connection
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import CONNECT_S, log_in, pgbouncer_endpoints, primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.chaos.clients.postgres import Endpoint, open_connection
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 

@@ -13,11 +13,11 @@ from functools import partial
 import psycopg2
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import log_in, pgpool_endpoints, primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 GLOBAL_SETTINGS = {
     "statement_timeout": "'5s'",

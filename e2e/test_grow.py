@@ -5,17 +5,17 @@ from pathlib import Path
 
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster.kind.apply import APPLY
-from cluster.manifests import folder
-from cluster.operations.installation import SAVED_STATEFUL_SET
-from cluster.settings import Settings
-from cluster.volumes import number
 from e2e.conftest import Recorded
 from e2e.support.command_line import GROWN_S, grow
 from e2e.support.kubectl import Kubectl
 from e2e.support.resizer import POSTGRES, claims, expanding, resize
 from e2e.support.waiting import eventually
+from kube_flask.base.manifests import folder
+from kube_flask.base.settings import Settings
+from kube_flask.base.volumes import number
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.installation.installation import SAVED_STATEFUL_SET
+from kube_flask.kind.apply import APPLY
 
 pytestmark = pytest.mark.storage
 

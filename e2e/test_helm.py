@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.support import helm
 from e2e.support.command_line import GROWN_S, grow
 from e2e.support.helm import TIMEOUT_S, Release
@@ -18,6 +16,8 @@ from e2e.support.other_deployment import GUARDS, OtherDeployment, uninstall
 from e2e.support.platform import kube_flask_command
 from e2e.support.resizer import claims, expanding, resize
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 import yaml
 
-from cluster.settings import Settings
 from e2e.support import helm
-from synth.__main__ import main as synth
+from kube_flask.base.settings import Settings
+from kube_flask.synth.__main__ import main as synth
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy]
 

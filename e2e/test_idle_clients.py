@@ -12,13 +12,13 @@ from contextlib import ExitStack, closing
 import psycopg2
 import pytest
 
-from chaos.clients.postgres import Endpoint, parameters
-from chaos.targets.health import STATUS
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import CONNECT_S, primary, wait_healthy
 from e2e.support.tls_proxy import tls_socket
+from kube_flask.chaos.clients.postgres import Endpoint, parameters
+from kube_flask.chaos.targets.health import STATUS
+from kube_flask.chaos.targets.kind import KindTarget
 
 IDLE_S = 25
 """How long the clients stay idle. An agent that mistook a full pgpool for a hung one would restart it within 20 s."""

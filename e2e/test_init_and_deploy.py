@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from cluster.settings import Settings
 from e2e.conftest import Measured
 from e2e.support import pipx_user
 from e2e.support.documented import LOCAL, OWN, blocks
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.manual_session import MY, Newcomer
 from e2e.support.registry import PASSWORD, USER, Registry, running
-from synth.settings import RELEASE
+from kube_flask.base.settings import Settings
+from kube_flask.synth.settings import RELEASE
 
 pytestmark = [
     pytest.mark.full,

@@ -12,9 +12,6 @@ from dataclasses import replace
 import pytest
 import yaml
 
-from chaos.deadlines import DEADLINES
-from cluster.operations.containers import has_succeeded
-from cluster.settings import Settings
 from e2e.support import helm
 from e2e.support.class_change import grow
 from e2e.support.helm import Release
@@ -27,6 +24,9 @@ from e2e.support.upgraded_deployment import UpgradedDeployment
 from e2e.support.waiting import eventually
 from ha.net import x509
 from ha.tests.certificates import ANOTHER, DAY, NOW, intermediate
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.installation.containers import has_succeeded
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from chaos.targets.kind import KindTarget
 from e2e.conftest import BUILD
 from e2e.support.kubectl import Kubectl
 from e2e.support.node_ports import JDBC_READ_PORT, expose_read_service
+from kube_flask.chaos.targets.kind import KindTarget
 
 PROGRAM = Path(__file__).parent / "jdbc" / "Sessions.java"
 OLD, NEW = "42.7.3", "42.7.15"

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from cluster.images.builder import loaded_tags
-from cluster.settings import Settings
 from e2e.support.deletions import remove_finalizers
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.images.builder import loaded_tags
 
 pytestmark = pytest.mark.deploy
 

@@ -7,11 +7,11 @@ from functools import partial
 import psycopg2
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.support.platform import PID, log_in, pgbouncer_endpoints, pgpool_endpoints, primary, psql
 from e2e.support.waiting import eventually
 from e2e.test_pg_hba import apply  # noqa: F401
 from ha.tests.local_postgres import rows
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.pooler]
 NAME, WITHIN_S, WATCHED_S = "locked", 5, 1

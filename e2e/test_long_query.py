@@ -9,18 +9,18 @@ from functools import partial
 import psycopg2
 import pytest
 
-from chaos.clients.postgres import Endpoint
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.kind.apply import APPLY
-from cluster.settings import Settings
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.parameters import RELOADED_S
 from e2e.support.platform import log_in, primary, psql, query, wait_new_primary
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
+from kube_flask.base import manifests
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind.apply import APPLY
 
 TABLE = "chaos_long_query"
 SECONDS = 60

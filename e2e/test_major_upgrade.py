@@ -11,16 +11,16 @@ from functools import partial
 
 import pytest
 
-from chaos.clients.scheduling import at_once
-from chaos.deadlines import DEADLINES
-from chaos.faults import disks
-from chaos.targets.kind import controlled
-from cluster.operations.containers import LOCAL_LOGIN
-from cluster.shell import Shell
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.upgraded_deployment import NEW, OLD, PooledWriters, UpgradedDeployment, expected_wait_s
 from e2e.support.version_images import load_version_images
 from e2e.support.waiting import eventually
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.clients.scheduling import at_once
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults import disks
+from kube_flask.chaos.targets.kind import controlled
+from kube_flask.installation.containers import LOCAL_LOGIN
 
 pytestmark = [pytest.mark.full, pytest.mark.major_upgrade, pytest.mark.only_on("kind")]
 

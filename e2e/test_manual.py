@@ -17,14 +17,14 @@ from pathlib import Path
 import pytest
 import yaml
 
-from chaos.restore_experiment import CLOCK, RESTORED_S
-from cluster.images import builder
-from cluster.settings import Settings
 from e2e.clients.page import sections
 from e2e.conftest import Measured
 from e2e.support.documented import APPLY_STEPS, ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.manual_session import MY, Newcomer, commands
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.restore_experiment import CLOCK, RESTORED_S
+from kube_flask.images import builder
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
 

@@ -11,11 +11,11 @@ from itertools import cycle, islice
 import pytest
 from psycopg2.extensions import connection
 
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary
 from e2e.support.writers import Writers
+from kube_flask.chaos.targets.kind import KindTarget
 
 CLIENTS, WORKING = 5000, 50
 EVERY_S, SECONDS = 0.5, 20

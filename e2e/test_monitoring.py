@@ -20,8 +20,6 @@ import pytest
 import requests
 import yaml
 
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.clients.declared import DECLARED, applied, drop_declared
 from e2e.clients.page import sections
 from e2e.support.documented import ROOT
@@ -39,8 +37,10 @@ from e2e.support.small_volume import FOLDER
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers
 from ha.postgres.growth import report as growth
-from synth.alerts import rules
-from synth.settings.load import load
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.synth.alerts import rules
+from kube_flask.synth.settings.load import load
 
 pytestmark = [pytest.mark.full, pytest.mark.status, pytest.mark.only_on("kind"), NEEDS_APT]
 

@@ -13,14 +13,14 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.clients.declared import namespace
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.move import NAMESPACE, PAGE, WEB, Migration
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 

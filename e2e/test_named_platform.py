@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.support.deletions import remove_finalizers, try_delete
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 

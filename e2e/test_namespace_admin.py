@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.settings import Settings
 from e2e.support.command_line import manifests
 from e2e.support.kubectl import Kubectl, Refused
+from kube_flask.base.settings import Settings
 
 TEAM_NAMESPACE = "kube-flask-team"
 AS_TEAM = (f"--namespace={TEAM_NAMESPACE}", f"--as=system:serviceaccount:{TEAM_NAMESPACE}:default")

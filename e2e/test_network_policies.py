@@ -10,10 +10,6 @@ from typing import Any
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster.kind.apply import APPLY
-from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
 from e2e.support.http_writers import assert_all_served, with_http_writers
 from e2e.support.kubectl import Kubectl
@@ -21,6 +17,10 @@ from e2e.support.platform import primary, wait_new_primary
 from e2e.support.policy_enforcer import enforced
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind.apply import APPLY
 
 pytestmark = [
     pytest.mark.full,

@@ -4,12 +4,12 @@ import re
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import assert_no_primary, primaries, primary, status
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 ALONE_S = 15
 """How long the last instance is watched for a wrong promotion: longer than a normal failover."""

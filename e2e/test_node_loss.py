@@ -12,18 +12,18 @@ from lightkube import ApiError, Client, KubeConfig
 from lightkube.config.models import User
 from lightkube.resources.core_v1 import Pod
 
-from chaos.deadlines import DEADLINES
-from chaos.faults.control import Control
-from chaos.faults.name_servers import place_name_server
-from chaos.faults.network import NodeRules, PacketsDropped, Rule
-from chaos.targets.application_pod import load_image
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.documented import ROOT, CommandRunner
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, status, switch_over, wait_healthy
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults.control import Control
+from kube_flask.chaos.faults.name_servers import place_name_server
+from kube_flask.chaos.faults.network import NodeRules, PacketsDropped, Rule
+from kube_flask.chaos.targets.application_pod import load_image
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = pytest.mark.failover
 

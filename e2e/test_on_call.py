@@ -12,14 +12,16 @@ from urllib.parse import quote
 import psycopg2
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster.oncall import report, report_contents, superuser
-from cluster.oncall.pods import Pod
-from cluster.oncall.redaction import Redactor
-from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.on_call import OnCall, unpacked
 from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary, query
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.commands.report import command as report
+from kube_flask.commands.report import report_contents
+from kube_flask.commands.report.redaction import Redactor
+from kube_flask.installation import superuser
+from kube_flask.installation.pods import Pod
 
 pytestmark = [pytest.mark.commands, pytest.mark.no_faults]
 

@@ -12,10 +12,6 @@ import psycopg2
 import psycopg2.extensions
 import pytest
 
-from chaos.clients.postgres import Endpoint
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.on_call import OnCall, unpacked
@@ -31,6 +27,10 @@ from e2e.support.platform import (
 )
 from e2e.support.waiting import eventually
 from ha.tests.local_postgres import rows
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.commands]
 

@@ -16,12 +16,12 @@ from typing import Any
 import psycopg2
 import pytest
 
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import CONNECT_S, log_in, pgpool_endpoints, primary, psql
 from e2e.support.tls_proxy import tls_proxy, unverified_tls
 from ha.databases.scram import challenge
+from kube_flask.chaos.targets.kind import KindTarget
 
 NAME = "orders"
 """The application_name of a client that is unaware of pgpool."""

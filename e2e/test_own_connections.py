@@ -5,11 +5,11 @@ from collections.abc import Iterator
 import psycopg2
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, pgbouncer_endpoints, pgpool_endpoints, primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.security]
 

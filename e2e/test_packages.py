@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from cluster.images import builder
-from cluster.offline import sources
-from cluster.settings import Settings
-from cluster.shell import Shell, StepFailed
-from synth.settings.versions import DEFAULT, MAJORS, in_image
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.images import builder
+from kube_flask.offline import sources
+from kube_flask.synth.settings.versions import DEFAULT, MAJORS, in_image
 
 IMAGE = "kube-flask/postgres:e2e-packages"
 USE_EXTENSIONS = """

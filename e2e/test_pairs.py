@@ -2,11 +2,11 @@
 
 import pytest
 
-from chaos.pairs.plan import CONDITIONS, draw
-from chaos.pairs.run import run_pairs
-from chaos.progress import PASSED
-from chaos.targets.kind import KindTarget
 from e2e.conftest import BUILD, MULTI_NODE, Measured
+from kube_flask.chaos.pairs.plan import CONDITIONS, draw
+from kube_flask.chaos.pairs.run import run_pairs
+from kube_flask.chaos.progress import PASSED
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.chaos, MULTI_NODE]
 

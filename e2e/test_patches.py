@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients.postgres import Endpoint
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.kind.apply import APPLY
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import query
 from e2e.support.waiting import eventually
+from kube_flask.base import manifests
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind.apply import APPLY
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 

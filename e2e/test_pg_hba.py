@@ -7,14 +7,14 @@ from functools import partial
 import psycopg2
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.kind.apply import APPLY
-from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, pgpool_endpoints, pod_uids, primary, psql, switch_over, wait_healthy
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
+from kube_flask.base import manifests
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind.apply import APPLY
 
 pytestmark = pytest.mark.settings
 

@@ -7,12 +7,12 @@ from functools import partial
 import psycopg2.errors
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.support.kubectl import Refused
 from e2e.support.platform import PID, log_in, pgbouncer_endpoints, pgpool_endpoints, primary, psql
 from e2e.support.waiting import eventually
 from ha.tests.busy_clients import busy_clients
 from ha.tests.local_postgres import rows as execute
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.pooler]
 NAME = "follows"

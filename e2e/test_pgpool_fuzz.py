@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.pgpool_sandbox.servers import INSTANCES
 from e2e.support.sanitizer_image import sanitizer_image
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
 
 pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 SEED, CASES = 1, 10_000

@@ -12,12 +12,6 @@ from functools import partial
 
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.kind import load_images
-from cluster.kind.apply import APPLY
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.pgpool_sandbox.reports import reports
 from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.platform import wait_healthy
@@ -27,6 +21,12 @@ from e2e.test_ordinary_clients import *  # noqa: F403
 from e2e.test_read_write_split import *  # noqa: F403
 from e2e.test_roles_made_with_sql import *  # noqa: F403
 from e2e.test_routing import *  # noqa: F403
+from kube_flask.base import manifests
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind import load_images
+from kube_flask.kind.apply import APPLY
 
 pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 POOLER_PODS = "--selector=app.kubernetes.io/name=pgpool"

@@ -6,11 +6,11 @@ from functools import partial
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 DATABASE = "e2e_plain"
 LOCALES = {

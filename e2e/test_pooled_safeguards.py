@@ -11,17 +11,17 @@ from inspect import signature
 import psycopg2
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.mutants.deploy import Platform
-from chaos.mutants.table import MUTANTS
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e import test_pooled_sessions as sessions
 from e2e import test_switchover as switchover
 from e2e.support.platform import log_in, pgbouncer_endpoints
 from e2e.support.waiting import eventually
 from e2e.test_pooled_sessions import client  # noqa: F401  A fixture.
 from e2e.test_switchover import busy, writers  # noqa: F401  Fixtures.
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.mutants.deploy import Platform
+from kube_flask.chaos.mutants.table import MUTANTS
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.pooler, pytest.mark.only_on("kind")]
 ENDED = "terminating connection|server closed the connection|server conn crashed"

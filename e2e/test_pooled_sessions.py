@@ -17,8 +17,6 @@ import pytest
 from psycopg2 import errors
 from psycopg2.extensions import connection
 
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared
 from e2e.support.documented import APPLY_STEPS
 from e2e.support.kubectl import Kubectl
@@ -35,6 +33,8 @@ from e2e.support.platform import (
 from e2e.support.tls_proxy import tls_proxy
 from e2e.support.waiting import eventually
 from ha.tests.local_postgres import rows as execute
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
 
 NAME = "pooled"
 SERVER_SESSIONS = 20

@@ -5,14 +5,14 @@ from functools import partial
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, since_now
 from e2e.support.parameters import RELOADED_S, Apply, apply, parameter_values, rolled_out  # noqa: F401  A fixture.
 from e2e.support.planned_work import ROLLOUT_S
 from e2e.support.platform import pod_uids, primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = pytest.mark.settings
 

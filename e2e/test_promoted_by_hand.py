@@ -1,11 +1,11 @@
 """A standby that is promoted by hand has won no election, so its agent stops it and restarts it as a standby."""
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import PROMOTE, primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 STATE = ("SELECT extract(epoch FROM pg_postmaster_start_time())", "SELECT pg_is_in_recovery()")
 

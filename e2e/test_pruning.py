@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster.kind.apply import APPLY
-from cluster.manifests import folder
-from cluster.settings import Settings
 from e2e.support.command_line import kube_flask_deploy
 from e2e.support.kubectl import Kubectl
+from kube_flask.base.manifests import folder
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind.apply import APPLY
 
 pytestmark = [pytest.mark.full, pytest.mark.deploy, pytest.mark.only_on("kind")]
 

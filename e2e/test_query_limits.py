@@ -6,10 +6,10 @@ from functools import partial
 import psycopg2
 import pytest
 
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, query, status
 from e2e.support.waiting import eventually
+from kube_flask.chaos.targets.kind import KindTarget
 
 RUNAWAY = """
 SET work_mem = '100GB'; SET statement_timeout = '60s';

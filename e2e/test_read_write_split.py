@@ -7,9 +7,9 @@ from contextlib import closing
 import psycopg2
 import pytest
 
-from chaos.clients.ledger import LEDGER
-from chaos.targets.kind import KindTarget
 from e2e.support.platform import log_in
+from kube_flask.chaos.clients.ledger import LEDGER
+from kube_flask.chaos.targets.kind import KindTarget
 
 ON_STANDBY = "SELECT pg_is_in_recovery()"
 INSERT = f"INSERT INTO {LEDGER} (value) VALUES (%s) RETURNING pg_is_in_recovery()"

@@ -10,12 +10,12 @@ from http.client import HTTPConnection, HTTPException
 
 import pytest
 
-from chaos.experiment import load
-from chaos.run import recover
-from chaos.target import MARK
-from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE, Measured, Recorded
 from e2e.support.kubectl import Kubectl
+from kube_flask.chaos.experiment import load
+from kube_flask.chaos.run import recover
+from kube_flask.chaos.target import MARK
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = pytest.mark.todo
 

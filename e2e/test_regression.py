@@ -9,10 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster import docker
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.conftest import Measured
 from e2e.regression.notices import only_moves_notices
 from e2e.regression.session_state import session_state_used
@@ -20,6 +16,10 @@ from e2e.regression.suites import ADMIT_SUPERUSERS, ISOLATION, REGRESSION, Runne
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.base import docker
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.targets.kind import KindTarget
 
 IMAGE = "kube-flask/regression"
 PACK_S = 120

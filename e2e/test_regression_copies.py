@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from cluster import docker
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.regression.database import HOME
 from e2e.support.upgraded_deployment import NEW, OLD
 from e2e.support.version_images import REPOSITORY, version_tag
 from ha.base.tests.test_settings import RAW
+from kube_flask.base import docker
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
 
 pytestmark = [
     pytest.mark.full,

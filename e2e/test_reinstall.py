@@ -2,10 +2,10 @@
 
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.upgraded_deployment import SETTINGS, UpgradedDeployment
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.restore, pytest.mark.only_on("kind")]
 

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.operations.unused_objects import LEFT
-from cluster.settings import Settings
 from e2e.clients.declared import namespace
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import IN_FIRST_POD, OtherDeployment, uninstall
 from e2e.support.site_repository import PASSPHRASE, SiteRepository
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.installation.unused_objects import LEFT
 
 pytestmark = [pytest.mark.full, pytest.mark.settings, pytest.mark.only_on("kind")]
 

@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.applications.helm_release import HelmRelease
 from e2e.applications.old_chart import NAMESPACE, OldChart
 from e2e.applications.parent_chart import ParentChart
@@ -20,6 +18,8 @@ from e2e.support.flux import flux
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall, wait_deleted
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 

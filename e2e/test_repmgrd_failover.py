@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.events import Decision
-from chaos.history import stream
-from chaos.mutants.deploy import Platform
-from chaos.mutants.table import MUTANTS
 from e2e.support.platform import primary, psql, wait_new_primary
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Decision
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.mutants.deploy import Platform
+from kube_flask.chaos.mutants.table import MUTANTS
 
 pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 MONITORED = (

@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 
 from app.request_queue import RECOVERY_S
-from chaos.events import Operation
-from chaos.experiment import Experiment, load
-from chaos.history import stream
-from chaos.run import recover
-from chaos.targets.health import WORKLOADS
-from chaos.targets.kind import KindTarget
 from e2e.conftest import MULTI_NODE, Measured, Recorded
 from e2e.support.http_writers import assert_all_served
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pod_uids, primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.chaos.events import Operation
+from kube_flask.chaos.experiment import Experiment, load
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.run import recover
+from kube_flask.chaos.targets.health import WORKLOADS
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = pytest.mark.todo
 

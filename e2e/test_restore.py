@@ -10,15 +10,22 @@ from pathlib import Path
 
 import pytest
 
-from chaos.experiment import SHARE_TESTED, load
-from chaos.restore_experiment import CLOCK, EXPERIMENT, POINT, RESTORED_S, RestoredCluster, run_restore
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, status, wait_healthy
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.experiment import SHARE_TESTED, load
+from kube_flask.chaos.restore_experiment import (
+    CLOCK,
+    EXPERIMENT,
+    POINT,
+    RESTORED_S,
+    RestoredCluster,
+    run_restore,
+)
+from kube_flask.chaos.targets.kind import KindTarget
 
 BACKED_UP_S = 420
 

@@ -6,13 +6,13 @@ import json
 
 import pytest
 
-from chaos.restore_experiment import CLOCK
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.support.command_line import output_of
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import kube_flask_command, primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.restore_experiment import CLOCK
+from kube_flask.chaos.targets.kind import KindTarget
 
 NAME = "table_restore"
 """The name of the database and of its owner."""

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.conftest import ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import kube_flask_command, primary, psql
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
 
 COMMAND_S = 300
 SCHEDULED = "scheduled-by-the-test"

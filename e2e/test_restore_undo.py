@@ -8,14 +8,14 @@ import subprocess
 
 import pytest
 
-from chaos.restore_experiment import CLOCK, RESTORED_S
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pgpool_endpoints, primary, psql, status, wait_healthy
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers
 from ha.backup.report import backup_status
+from kube_flask.chaos.restore_experiment import CLOCK, RESTORED_S
+from kube_flask.chaos.targets.kind import KindTarget
 
 BACKED_UP_S = 420
 WRITERS, EVERY_S = 4, 0.05

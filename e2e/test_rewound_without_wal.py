@@ -2,11 +2,11 @@
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_new_primary
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 LOCAL_COMMIT = ("SET synchronous_commit = local", "CREATE TABLE only_here AS SELECT 1 AS n", "CHECKPOINT")
 # Writes more than wal_keep_size plus max_wal_size, so that the last checkpoint before the divergence is removed.

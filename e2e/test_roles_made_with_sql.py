@@ -6,10 +6,10 @@ from contextlib import closing
 import psycopg2
 import pytest
 
-from chaos.clients.postgres import Endpoint
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import log_in, pgpool_endpoints, primary, psql
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.targets.kind import KindTarget
 
 ROLE = "walter o'brien"
 PASSWORD = " :\\'\"%@/ż\t "

@@ -2,12 +2,12 @@
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.support.deletions import deletion_errors
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import pod_uids, primary, switch_over, wait_healthy
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 ROLLOUT_S = 600
 """Timeout for three instances in turn: each needs a switchover or restart, and must then stream for a while."""

@@ -20,11 +20,6 @@ import psycopg2.extensions
 import pytest
 import requests
 
-from chaos.clients.postgres import Endpoint, Login, open_connection
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster.operations.rotate_platform_passwords import KEYS
-from cluster.settings import Settings
 from e2e.clients.declared import CREATED_S, declared, drop_declared
 from e2e.conftest import BUILD, ROOT, Measured
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
@@ -39,6 +34,11 @@ from e2e.support.platform import (
 from e2e.support.refused_logins import RefusedLogins
 from e2e.support.waiting import eventually
 from ha.tests.busy_clients import busy_clients
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint, Login, open_connection
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.commands.rotate.rotate_platform_passwords import KEYS
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.security, pytest.mark.only_on("kind")]
 

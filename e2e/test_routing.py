@@ -5,10 +5,10 @@ from collections import Counter
 
 import pytest
 
-from chaos.clients.ledger import LEDGER, rows
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Measured
 from e2e.support.platform import primary, query
+from kube_flask.chaos.clients.ledger import LEDGER, rows
+from kube_flask.chaos.targets.kind import KindTarget
 
 TIMES = 200
 WHO = "SELECT host(inet_server_addr())"

@@ -2,11 +2,11 @@
 
 import pytest
 
-from chaos.experiment import PgbenchLoad, load
-from chaos.run import recover, under_pgbench
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.platform import primary, wait_new_primary
+from kube_flask.chaos.experiment import PgbenchLoad, load
+from kube_flask.chaos.run import recover, under_pgbench
+from kube_flask.chaos.targets.kind import KindTarget
 
 SECONDS = 60
 FEW = PgbenchLoad(clients=8, through="direct")

@@ -14,19 +14,6 @@ import psycopg2.extensions
 import pytest
 import requests
 
-from chaos.clients.postgres import Endpoint
-from chaos.deadlines import DEADLINES
-from chaos.events import Operation
-from chaos.experiment import SHARE_TESTED, load
-from chaos.faults.kinds import KINDS
-from chaos.history import stream
-from chaos.run import Recording
-from chaos.targets.health import Server
-from chaos.targets.kind import KindTarget
-from chaos.targets.kind_growth import NEWCOMERS, InstanceScaler
-from chaos.targets.kind_node_ports import PGPOOL_PORT
-from cluster import manifests
-from cluster.settings import Settings
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.node_ports import REPLICAS_READ_PORT, expose_read_service
@@ -44,6 +31,19 @@ from e2e.support.waiting import eventually
 from ha.base.settings import SECRETS
 from ha.tests.local_postgres import rows
 from ha.tests.waiting import until
+from kube_flask.base import manifests
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Operation
+from kube_flask.chaos.experiment import SHARE_TESTED, load
+from kube_flask.chaos.faults.kinds import KINDS
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.run import Recording
+from kube_flask.chaos.targets.health import Server
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.chaos.targets.kind_growth import NEWCOMERS, InstanceScaler
+from kube_flask.chaos.targets.kind_node_ports import PGPOOL_PORT
 
 pytestmark = [pytest.mark.scaling, pytest.mark.only_on("kind")]
 

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.clients.declared import namespace
 from e2e.support.command_line import manifests
 from e2e.support.deletions import remove_finalizers, try_delete
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
 
 OTHER = "kube-flask-second"
 DRY_RUN = ("apply", "--server-side", "--force-conflicts", "--dry-run=server")

@@ -7,13 +7,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.clients.declared import Declared, declared, namespace
 from e2e.conftest import BUILD
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import primary
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.only_on("kind"), pytest.mark.full, pytest.mark.databases]
 
@@ -120,7 +120,7 @@ def test_the_copy_follows_the_secret_until_its_role_is_deleted(
     assert "an%2Fother" in wait_for_copy(shop, "shop")["DATABASE_URL"]
 
     aim = f"--kubeconfig={settings.kubeconfig} --context={settings.context}"
-    shop.run_blocks([f"{sys.executable} -m cluster rotate --role shop {aim}"])
+    shop.run_blocks([f"{sys.executable} -m kube_flask.cluster_commands rotate --role shop {aim}"])
     assert wait_for_copy(shop, "shop_2")["user"] == values(kubectl, TAKEN)["user"] == "shop_2"
 
     kubectl("delete", "role", f"{shop.namespace}.db-shop", f"--namespace={WEB}")

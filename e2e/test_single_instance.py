@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.conftest import Measured
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.other_deployment import OtherDeployment, uninstall, wait_deleted
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.scaling, pytest.mark.only_on("kind")]
 

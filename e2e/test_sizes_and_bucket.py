@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.health import STATUS
-from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.shared_bucket import BUCKET_FOLDER, IN_REPOSITORY, create_credentials, shared_bucket
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.health import STATUS
 
 pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.only_on("kind")]
 

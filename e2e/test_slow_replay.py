@@ -6,11 +6,11 @@ from contextlib import contextmanager
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql, wait_healthy, wait_new_primary
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 

@@ -11,12 +11,12 @@ from datetime import UTC, datetime
 
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.support.kubectl import since_now
 from e2e.support.sites import EARLIER, INSTANCES, Site, SiteWriters, two_sites
 from e2e.support.upgraded_deployment import DATABASE
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.site, pytest.mark.only_on("kind")]
 

@@ -15,10 +15,6 @@ from pathlib import Path
 import psycopg2
 import pytest
 
-from chaos.clients.postgres import Endpoint
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.support.command_line import kube_flask_deploy
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.platform import (
@@ -35,8 +31,12 @@ from e2e.support.platform import (
 from e2e.support.prometheus import NEEDS_APT, prometheus_binary
 from e2e.support.waiting import eventually
 from ha.postgres.monitoring.status import QUICK_LOGIN_S
-from synth.alerts import rules
-from synth.settings.load import load
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.synth.alerts import rules
+from kube_flask.synth.settings.load import load
 
 pytestmark = [pytest.mark.status, pytest.mark.only_on("kind")]
 

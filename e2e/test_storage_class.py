@@ -15,12 +15,12 @@ from typing import Any
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.storage_class.decisions import MAX_BACKLOG
 from e2e.support.class_change import grow, read_until, running
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.sites import Site
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.commands.grow.storage_class.decisions import MAX_BACKLOG
 
 pytestmark = [pytest.mark.full, pytest.mark.storage, pytest.mark.only_on("kind")]
 
@@ -38,7 +38,7 @@ for n in $(seq 100000); do
 done
 """
 SHORT_TRIAL = (
-    "import sys; from cluster.__main__ import main; from cluster.storage_class import trial; "
+    "import sys; from kube_flask.cluster_commands import main; from kube_flask.commands.grow.storage_class import trial; "
     "trial.TIMEOUT_S = 20; sys.exit(main())"
 )
 

@@ -17,10 +17,6 @@ import psycopg2
 import pytest
 from sqlalchemy import Engine, create_engine
 
-from chaos.clients.postgres import open_connection
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
-from chaos.targets.loads.pgbench_load import environment
 from e2e.clients import open_sessions
 from e2e.conftest import MULTI_NODE, Measured
 from e2e.support.client_errors import NO_PRIMARY_S, NOTICED_S, START_S, assert_no_client_errors
@@ -40,6 +36,10 @@ from e2e.support.platform import (
 )
 from e2e.support.waiting import eventually
 from e2e.support.writers import EVERY_S, INSERT, Attempt, Writers, p95, write
+from kube_flask.chaos.clients.postgres import open_connection
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.chaos.targets.loads.pgbench_load import environment
 
 pytestmark = pytest.mark.switchover
 

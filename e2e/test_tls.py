@@ -16,13 +16,6 @@ import pytest
 import yaml
 from cryptography.x509 import load_pem_x509_certificate
 
-from chaos.clients.postgres import Endpoint
-from chaos.deadlines import DEADLINES
-from chaos.targets.health import WORKLOADS
-from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.kind.apply import APPLY
-from cluster.settings import Settings
 from e2e.clients.page import sections
 from e2e.conftest import ROOT, Measured, Recorded
 from e2e.support.command_line import kube_flask_deploy
@@ -34,6 +27,13 @@ from e2e.support.waiting import eventually
 from e2e.support.writers import Writers, write
 from ha.net import x509
 from ha.tests.local_postgres import rows
+from kube_flask.base import manifests
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.health import WORKLOADS
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind.apply import APPLY
 
 pytestmark = pytest.mark.security
 

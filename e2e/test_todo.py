@@ -6,9 +6,9 @@ import uuid
 import pytest
 import requests
 
-from chaos.target import MARK
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.target import MARK
+from kube_flask.chaos.targets.kind import KindTarget
 
 WAIT_S = 10
 

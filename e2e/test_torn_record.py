@@ -9,11 +9,11 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 import psycopg2.extensions
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.platform import log_in, primary, psql
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 RECORD = "SELECT pg_logical_emit_message(false, 'chaos', repeat('x', 150000000), true)"
 """Writes and flushes one 150 MB WAL record. Real ones, such as 256 KB in an index build, are harder to interrupt."""

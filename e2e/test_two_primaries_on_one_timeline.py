@@ -5,10 +5,10 @@ The cluster must still tell the WAL histories of the two primaries apart.
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import Recorded
 from e2e.support.platform import primary, wait_new_primary
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 pytestmark = [pytest.mark.full, pytest.mark.failover, pytest.mark.only_on("kind")]
 

@@ -14,17 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients.postgres import Endpoint
-from chaos.deadlines import DEADLINES
-from chaos.experiment import load
-from chaos.target import TargetError
-from chaos.targets.clients import Clients
-from chaos.targets.health import WORKLOADS
-from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster import up_readiness as deploy
-from cluster.settings import Settings
-from cluster.shell import Shell, StepFailed
 from e2e.clients.declared import names
 from e2e.conftest import Measured, Recorded
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
@@ -53,6 +42,17 @@ from e2e.support.release import (
 from e2e.support.waiting import eventually
 from e2e.support.writers import Writers, write
 from ha.tests.local_postgres import rows
+from kube_flask.base import manifests
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.experiment import load
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.clients import Clients
+from kube_flask.chaos.targets.health import WORKLOADS
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.installation import up_readiness as deploy
 
 ROLLOUT_S = 600
 """Timeout for three instances in turn: each needs a switchover or restart, and must then stream for a while."""

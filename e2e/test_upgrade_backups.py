@@ -10,10 +10,6 @@ from typing import Any
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from chaos.restore_experiment import RESTORED_S
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import IN_FIRST_POD, OtherDeployment, uninstall, wait_deleted
 from e2e.support.release import COMMIT, SIXTH, images_of, load_release, stop_pods
@@ -21,6 +17,10 @@ from e2e.support.shared_bucket import create_credentials, shared_bucket
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
 from ha.postgres.data_directory import ARCHIVE_SLOT
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.restore_experiment import RESTORED_S
 
 pytestmark = [pytest.mark.full, pytest.mark.upgrade, pytest.mark.only_on("kind")]
 

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment, uninstall
 from e2e.support.release import SIXTH, load_release, stop_pods
 from e2e.support.upgraded_deployment import UpgradedDeployment
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.upgrade, pytest.mark.only_on("kind")]
 

@@ -20,9 +20,6 @@ from typing import Any
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
-from cluster.volumes import claim_of, number
 from e2e.conftest import LOGS, Measured
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl, Refused
 from e2e.support.other_deployment import OtherDeployment, uninstall, wait_deleted
@@ -32,8 +29,11 @@ from e2e.support.tmpfs_class import TmpfsClass, tmpfs_class
 from e2e.support.waiting import eventually
 from ha.backup.report import backup_status
 from ha.postgres.growth.grower import POLL_S
-from synth.alerts import rules
-from synth.settings.load import load
+from kube_flask.base.settings import Settings
+from kube_flask.base.volumes import claim_of, number
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.synth.alerts import rules
+from kube_flask.synth.settings.load import load
 
 pytestmark = [pytest.mark.full, pytest.mark.storage, pytest.mark.only_on("kind"), NEEDS_APT]
 

@@ -9,15 +9,15 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.images import builder
-from cluster.settings import Settings
 from e2e.clients.declared import namespace
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.version_images import load_newest
 from e2e.support.waiting import eventually
-from synth.settings.versions import DEFAULT
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.images import builder
+from kube_flask.synth.settings.versions import DEFAULT
 
 pytestmark = [pytest.mark.full, pytest.mark.settings]
 

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.clients.declared import namespace
 from e2e.support.deletions import deletion_errors, remove_finalizers
 from e2e.support.kubectl import Kubectl, Refused
 from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.settings]
 

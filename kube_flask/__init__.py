@@ -8,25 +8,25 @@ from typing import TYPE_CHECKING
 __all__ = ["PostgresCluster", "SettingsDict", "TodoApp", "UsageError"]
 
 if TYPE_CHECKING:
-    from synth.constructs.postgres_cluster import PostgresCluster
-    from synth.constructs.todo_app import TodoApp
-    from synth.settings.load import UsageError
-    from synth.settings.typed_dicts import SettingsDict
+    from kube_flask.synth.constructs.postgres_cluster import PostgresCluster
+    from kube_flask.synth.constructs.todo_app import TodoApp
+    from kube_flask.synth.settings.load import UsageError
+    from kube_flask.synth.settings.typed_dicts import SettingsDict
 else:
 
     def __getattr__(name: str) -> type:
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         if name == "SettingsDict":
-            from synth.settings.typed_dicts import SettingsDict
+            from kube_flask.synth.settings.typed_dicts import SettingsDict
 
             return SettingsDict
-        from synth.toolchain import prepare
+        from kube_flask.synth.toolchain import prepare
 
         prepare()
-        from synth.constructs.postgres_cluster import PostgresCluster
-        from synth.constructs.todo_app import TodoApp
-        from synth.settings.load import UsageError
+        from kube_flask.synth.constructs.postgres_cluster import PostgresCluster
+        from kube_flask.synth.constructs.todo_app import TodoApp
+        from kube_flask.synth.settings.load import UsageError
 
         globals().update(PostgresCluster=PostgresCluster, TodoApp=TodoApp, UsageError=UsageError)
         return globals()[name]

@@ -14,7 +14,7 @@ from kube_flask.unpacked import CacheError, folder
 
 __all__ = ["main", "parser"]
 
-CLUSTER, SYNTH = "cluster.__main__", "synth.__main__"
+CLUSTER, SYNTH = "kube_flask.cluster_commands", "kube_flask.synth.__main__"
 
 
 def parser() -> argparse.ArgumentParser:
@@ -34,19 +34,23 @@ def parser() -> argparse.ArgumentParser:
         commands.add_parser(name, help=summary).set_defaults(module=module)
 
     add("init", "kube_flask.init", "write my.yaml and cdk8s.yaml into this folder")
-    add("import", "cluster.importer.command", "write my.yaml from a release of Bitnami's postgresql-ha chart")
+    add(
+        "import",
+        "kube_flask.commands.import_.command",
+        "write my.yaml from a release of Bitnami's postgresql-ha chart",
+    )
     add("deploy", CLUSTER, "install or update kube-flask on your own cluster")
     add("up", CLUSTER, "create a kind or GKE cluster and deploy kube-flask on it")
     add("status", CLUSTER, "show the cluster's health and which instance is primary")
-    add("psql", "cluster.oncall.psql", "open a superuser's psql session on the primary, on any cluster")
+    add("psql", "kube_flask.commands.psql", "open a superuser's psql session on the primary, on any cluster")
     add(
         "sessions",
-        "cluster.oncall.sessions",
+        "kube_flask.commands.sessions.command",
         "show who uses the connections and who blocks whom; end a session",
     )
     add(
         "report",
-        "cluster.oncall.report",
+        "kube_flask.commands.report.command",
         "write a redacted archive with the status and logs, for a bug report",
     )
     add("down", CLUSTER, "delete the cluster that `up` created")
@@ -56,8 +60,8 @@ def parser() -> argparse.ArgumentParser:
     add("site", CLUSTER, "show the active and the standby site, switch between them, or take over")
     add("synth", SYNTH, "generate the Kubernetes manifests in dist/, or a Helm chart")
     add("images", CLUSTER, "build and push the images that the manifests use")
-    add("settings", "synth.reference", "list every setting with its default and purpose")
-    add("chaos", "chaos.cli", "inject faults into a database and check what its clients saw")
+    add("settings", "kube_flask.synth.reference", "list every setting with its default and purpose")
+    add("chaos", "kube_flask.chaos.cli", "inject faults into a database and check what its clients saw")
     return top
 
 
@@ -96,7 +100,7 @@ def _run(module: str, command: str, rest: Sequence[str]) -> int:
 
 def _parse_chaos_arguments(arguments: Sequence[str], description: str) -> None:
     """Raise SystemExit for --help and usage errors. Unlike the commands, their parser needs no optional package."""
-    definitions = importlib.import_module("chaos.arguments")
+    definitions = importlib.import_module("kube_flask.chaos.arguments")
     chaos = argparse.ArgumentParser(
         prog="kube-flask chaos", description=description, epilog=definitions.EPILOG
     )

@@ -7,8 +7,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from synth.settings.published_images import published
-from synth.typed import typed
+from kube_flask.synth.settings.published_images import published
+from kube_flask.synth.typed import typed
 
 __all__ = ["main"]
 

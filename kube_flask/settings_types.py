@@ -1,3 +1,3 @@
 """The TypedDicts of the settings: `SettingsDict`, and one for each group, such as `PostgresDict`."""
 
-from synth.settings.typed_dicts import *  # noqa: F403
+from kube_flask.synth.settings.typed_dicts import *  # noqa: F403

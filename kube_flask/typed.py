@@ -1,5 +1,5 @@
 """The released import path of `synth.typed`."""
 
-from synth.typed import typed
+from kube_flask.synth.typed import typed
 
 __all__ = ["typed"]

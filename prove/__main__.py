@@ -13,29 +13,29 @@ from pathlib import Path
 
 from rich.console import Console
 
-from chaos.bench import records, report
-from chaos.bench.session import RECORDS
-from chaos.code_hash import code_hash
-from chaos.experiment import load, names
-from chaos.files import write_atomically
-from chaos.origin import Origin, has_commits_since, measured_on
-from chaos.progress import FOUND, INVALID, PASSED, UNUSABLE, Progress
-from chaos.report import results_page
-from chaos.report.results import ReportError, number
-from chaos.settings import SettingsError, from_environment, locked
-from cluster.signals import interrupted_by_signals
 from e2e.support.results import ResultsError, release_of, save
+from kube_flask.base.signals import interrupted_by_signals
+from kube_flask.chaos.bench import records, report
+from kube_flask.chaos.bench.session import RECORDS
+from kube_flask.chaos.code_hash import code_hash
+from kube_flask.chaos.experiment import load, names
+from kube_flask.chaos.files import write_atomically
+from kube_flask.chaos.origin import Origin, has_commits_since, measured_on
+from kube_flask.chaos.progress import FOUND, INVALID, PASSED, UNUSABLE, Progress
+from kube_flask.chaos.report import results_page
+from kube_flask.chaos.report.results import ReportError, number
+from kube_flask.chaos.settings import SettingsError, from_environment, locked
+from kube_flask.synth.settings import RELEASE
 from prove import summary
 from prove.evidence import TESTS, Recorded, Run
 from prove.plan import LONG, PARTS, Item, Plan
 from prove.runner import Runner
-from synth.settings import RELEASE
 
 INTERRUPTED = 130
 COLLECT_S = 600
 MAX_WITHOUT_RESULT = 3
 """Stop after this many items in a row that gave no result, because then the machine is at fault."""
-FOLDERS = ("e2e", "app", "ha", "cluster", "chaos", "synth", "kube_flask", "prove", "docs/tests")
+FOLDERS = ("e2e", "app", "ha", "chaos", "synth", "kube_flask", "prove", "docs/tests")
 
 
 def parser() -> argparse.ArgumentParser:

@@ -12,14 +12,14 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Literal
 
-from chaos.bench import records, report
-from chaos.bench.plan import OURS, UNJUDGED
-from chaos.bench.session import UNFINISHED
-from chaos.campaign import EXCUSABLE, SINGLE, SOAK
-from chaos.mutants import run as mutants
-from chaos.origin import Origin
-from chaos.report import results, results_page
 from e2e.support.results import Row, kept, release_of
+from kube_flask.chaos.bench import records, report
+from kube_flask.chaos.bench.plan import OURS, UNJUDGED
+from kube_flask.chaos.bench.session import UNFINISHED
+from kube_flask.chaos.campaign import EXCUSABLE, SINGLE, SOAK
+from kube_flask.chaos.mutants import run as mutants
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.report import results, results_page
 
 TESTS = Path("results", "e2e-full.json")
 SHARE = 0.5

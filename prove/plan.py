@@ -10,11 +10,11 @@ from datetime import datetime
 from functools import cache, cached_property
 from itertools import accumulate, groupby, pairwise, product
 
-from chaos.bench import plan as bench
-from chaos.campaign import SOAK
-from chaos.experiment import SHARE_TESTED, load, names
-from chaos.mutants.table import MUTANTS
-from chaos.report.results_page import MIN_RUNS_FOR_MEDIAN, known
+from kube_flask.chaos.bench import plan as bench
+from kube_flask.chaos.campaign import SOAK
+from kube_flask.chaos.experiment import SHARE_TESTED, load, names
+from kube_flask.chaos.mutants.table import MUTANTS
+from kube_flask.chaos.report.results_page import MIN_RUNS_FOR_MEDIAN, known
 from prove.evidence import SEED, SHARE, TESTS, Evidence, Recorded
 
 PARTS = ("tests", "mutants", "experiments", "soak", "bench")

@@ -8,8 +8,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from chaos.target import wait_until
-from cluster.signals import signals_deferred
+from kube_flask.base.signals import signals_deferred
+from kube_flask.chaos.target import wait_until
 
 CLEAN_UP_S = 600.0
 """How long an interrupted command may take to undo its faults."""

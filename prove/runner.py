@@ -9,13 +9,13 @@ import time
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from chaos.bench.patroni import NAMESPACE, REMOVE_S
-from chaos.code_hash import code_hash, deployed_code
-from chaos.origin import Origin
-from chaos.progress import Progress
-from chaos.settings import Settings, SettingsError, exclusive_lock, locked
-from cluster.kubectl import Kubectl
 from e2e.support.results import Row, add, kept, origin_keys
+from kube_flask.base.kubectl import Kubectl
+from kube_flask.chaos.bench.patroni import NAMESPACE, REMOVE_S
+from kube_flask.chaos.code_hash import code_hash, deployed_code
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.progress import Progress
+from kube_flask.chaos.settings import Settings, SettingsError, exclusive_lock, locked
 from prove.evidence import TESTS
 from prove.plan import Item
 from prove.process import CLEAN_UP_S, run_to_end
@@ -55,7 +55,7 @@ class Runner:
             self._progress.step(f"recreating the cluster, because {note}")
             # Docker cannot remove a node whose disk is stalled.
             self._heal()
-            if self._python(["cluster", "down", "--yes"], CLEAN_UP_S):
+            if self._python(["kube_flask.cluster_commands", "down", "--yes"], CLEAN_UP_S):
                 raise SettingsError("The cluster cannot be deleted; fix the error above.")
             self._note.unlink()
             if not self._repair():
@@ -101,7 +101,7 @@ class Runner:
     def _repair(self) -> bool:
         """Heal, deploy, and return whether the cluster then runs the checkout."""
         is_healed = self._heal()
-        if self._python(["cluster", "up"], UP_S):
+        if self._python(["kube_flask.cluster_commands", "up"], UP_S):
             return False
         # After a restart of the machine, only `up` starts Docker, which healing needs.
         return (is_healed or self._heal()) and self._runs_the_code()

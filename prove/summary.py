@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
-from chaos.bench.tables import table
-from chaos.code_hash import REGENERATE
-from chaos.origin import measured_on
 from e2e.support.results import release_of
+from kube_flask.chaos.bench.tables import table
+from kube_flask.chaos.code_hash import REGENERATE
+from kube_flask.chaos.origin import measured_on
 from prove.evidence import Evidence, Recorded
 from prove.plan import PARTS, Item, Plan
 

@@ -9,15 +9,15 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from synth.helm.output import NAMESPACE, default_folder, write_chart
-from synth.output import write
-from synth.settings import Settings
-from synth.settings.default_file import settings_files
-from synth.settings.load import UsageError
-from synth.settings.presets import PRESETS
-from synth.settings.published_images import load_with_published_images
-from synth.toolchain import ToolchainError
-from synth.typed import typed
+from kube_flask.synth.helm.output import NAMESPACE, default_folder, write_chart
+from kube_flask.synth.output import write
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.default_file import settings_files
+from kube_flask.synth.settings.load import UsageError
+from kube_flask.synth.settings.presets import PRESETS
+from kube_flask.synth.settings.published_images import load_with_published_images
+from kube_flask.synth.toolchain import ToolchainError
+from kube_flask.synth.typed import typed
 
 __all__ = ["main"]
 

@@ -7,8 +7,8 @@ import shlex
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from synth.settings import Settings
-from synth.settings.monitoring import NAME_LABEL
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.monitoring import NAME_LABEL
 
 __all__ = ["RUNBOOKS", "rules"]
 

@@ -16,8 +16,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from synth.dashboard_panels import PHASES, PLAIN, ROWS, Colors, Panel
-from synth.settings.monitoring import NAME_LABEL
+from kube_flask.synth.dashboard_panels import PHASES, PLAIN, ROWS, Colors, Panel
+from kube_flask.synth.settings.monitoring import NAME_LABEL
 
 __all__ = ["COLUMNS", "PHASES", "ROWS", "Json", "Panel", "dashboard", "files", "main", "uid"]
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from synth.settings import Settings
+from kube_flask.synth.settings import Settings
 
 __all__ = ["PHASES", "PLAIN", "ROWS", "Colors", "Panel", "thresholds"]
 

@@ -6,9 +6,9 @@ Each is named like its function, and returns it in a form that takes the argumen
 from collections.abc import Callable
 from typing import Any
 
-from synth.settings import Pods
-from synth.settings.value_types import label as dns_label
-from synth.settings.value_types import require
+from kube_flask.synth.settings import Pods
+from kube_flask.synth.settings.value_types import label as dns_label
+from kube_flask.synth.settings.value_types import require
 
 type Function = Callable[..., Any]
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import yaml
 
-from synth.settings.config_size import MAX_CONFIG_MAP_BYTES
-from synth.settings.sources import UsageError
+from kube_flask.synth.settings.config_size import MAX_CONFIG_MAP_BYTES
+from kube_flask.synth.settings.sources import UsageError
 
 __all__ = ["LOADER", "check_objects", "check_sizes"]
 

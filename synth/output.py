@@ -8,12 +8,12 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from synth import toolchain
-from synth.kustomization import update_kustomization
-from synth.object_size import check_sizes
-from synth.settings import Settings
-from synth.settings.sources import UsageError, to_stderr
-from synth.unusable import refuse_unusable
+from kube_flask.synth import toolchain
+from kube_flask.synth.kustomization import update_kustomization
+from kube_flask.synth.object_size import check_sizes
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.sources import UsageError, to_stderr
+from kube_flask.synth.unusable import refuse_unusable
 
 __all__ = ["refuse_unusable", "write"]
 
@@ -30,7 +30,7 @@ def write(settings: Settings, out: Path, say: Callable[[str], object] = to_stder
     refuse_unusable(settings, out)
     toolchain.prepare()
     # Importing cdk8s starts the Node.js that `prepare` has selected.
-    from synth.constructs.charts import build
+    from kube_flask.synth.constructs.charts import build
 
     with tempfile.TemporaryDirectory(prefix="kube-flask-synth-") as staging:
         build(settings, Path(staging))
@@ -53,8 +53,8 @@ def write(settings: Settings, out: Path, say: Callable[[str], object] = to_stder
 
 def _is_ours(file: Path) -> bool:
     """Return whether synth wrote this file. Check name and content, as another cdk8s app's file may match in one."""
-    from synth.constructs.charts import CHARTS
-    from synth.constructs.metadata import PLATFORM
+    from kube_flask.synth.constructs.charts import CHARTS
+    from kube_flask.synth.constructs.metadata import PLATFORM
 
     name = FILE.fullmatch(file.name)
     if name is None or name[1] not in dict(CHARTS):

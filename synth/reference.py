@@ -8,11 +8,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, is_dataclass, replace
 from typing import Any, cast, get_args, get_origin
 
-from synth.settings import Pods, Resources, Settings
-from synth.settings.load import RETIRED, load, settings_of
-from synth.settings.presets import PRESETS
-from synth.settings.timing import BASELINE, PROFILES, Timing
-from synth.settings.value_types import IntRange, Text
+from kube_flask.synth.settings import Pods, Resources, Settings
+from kube_flask.synth.settings.load import RETIRED, load, settings_of
+from kube_flask.synth.settings.presets import PRESETS
+from kube_flask.synth.settings.timing import BASELINE, PROFILES, Timing
+from kube_flask.synth.settings.value_types import IntRange, Text
 
 __all__ = ["is_documented", "main", "page"]
 

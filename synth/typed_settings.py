@@ -10,9 +10,9 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_typ
 
 from pydantic import BeforeValidator
 
-from synth.reference import is_documented
-from synth.settings import Settings
-from synth.settings.presets import PRESETS
+from kube_flask.synth.reference import is_documented
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.presets import PRESETS
 
 __all__ = ["module"]
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from synth.settings import Settings, Tags, versions
-from synth.settings.images import is_for_other_major
-from synth.settings.sources import UsageError
+from kube_flask.synth.settings import Settings, Tags, versions
+from kube_flask.synth.settings.images import is_for_other_major
+from kube_flask.synth.settings.sources import UsageError
 
 __all__ = ["refuse_unusable"]
 

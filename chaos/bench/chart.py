@@ -10,9 +10,9 @@ from collections.abc import Sequence
 import matplotlib.style
 from matplotlib.figure import Figure
 
-from chaos.bench.plan import FAULTS, OURS, PATRONI
-from chaos.bench.tables import Comparison, seconds
-from chaos.report.timeline import STYLE
+from kube_flask.chaos.bench.plan import FAULTS, OURS, PATRONI
+from kube_flask.chaos.bench.tables import Comparison, seconds
+from kube_flask.chaos.report.timeline import STYLE
 
 BAR = 0.38
 COLOURS = {OURS: "#56B4E9", PATRONI: "#E69F00"}

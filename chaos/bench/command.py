@@ -5,8 +5,9 @@ from __future__ import annotations
 import argparse
 from collections.abc import Sequence
 
-from chaos.bench import cpu, downtime, overhead, patroni, records, recovery, report
-from chaos.bench.plan import (
+from kube_flask.base.kubectl import Kubectl, KubectlError
+from kube_flask.chaos.bench import cpu, downtime, overhead, patroni, records, recovery, report
+from kube_flask.chaos.bench.plan import (
     CPU,
     DOWNTIME,
     FAULTS,
@@ -18,19 +19,18 @@ from chaos.bench.plan import (
     SIZE,
     command_line,
 )
-from chaos.bench.platforms import KubeFlask, Platform
-from chaos.bench.records import Setup
-from chaos.bench.session import RECORDS, Outcome, Session, wait_healthy
-from chaos.bench.size import Sized
-from chaos.bench.sql import run_alone
-from chaos.clients.open_files import allow_many_connections
-from chaos.clients.scheduling import prefer_this_process
-from chaos.code_hash import REGENERATE, deployed_code
-from chaos.origin import Origin
-from chaos.progress import FOUND, PASSED, Progress
-from chaos.settings import Settings, exclusive_lock
-from chaos.target import TargetError
-from cluster.kubectl import Kubectl, KubectlError
+from kube_flask.chaos.bench.platforms import KubeFlask, Platform
+from kube_flask.chaos.bench.records import Setup
+from kube_flask.chaos.bench.session import RECORDS, Outcome, Session, wait_healthy
+from kube_flask.chaos.bench.size import Sized
+from kube_flask.chaos.bench.sql import run_alone
+from kube_flask.chaos.clients.open_files import allow_many_connections
+from kube_flask.chaos.clients.scheduling import prefer_this_process
+from kube_flask.chaos.code_hash import REGENERATE, deployed_code
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.progress import FOUND, PASSED, Progress
+from kube_flask.chaos.settings import Settings, exclusive_lock
+from kube_flask.chaos.target import TargetError
 
 
 def bench(settings: Settings, progress: Progress, args: argparse.Namespace) -> int:

@@ -7,17 +7,17 @@ from __future__ import annotations
 
 import shlex
 
-from chaos.bench import cpu_application, cpu_databases, overhead
-from chaos.bench.plan import CPU, DATABASES, LOADS, OURS, RECONNECT, REQUEST
-from chaos.bench.platforms import KubeFlask
-from chaos.bench.session import Outcome, Session, wait_healthy
-from chaos.bench.sql import run_alone
-from chaos.target import TargetError
-from chaos.targets.kubernetes import kube_errors_as
-from chaos.targets.loads import pgbench_load
-from cluster.kubectl import KubectlError
-from cluster.settings import Settings
-from cluster.shell import StepFailed
+from kube_flask.base.kubectl import KubectlError
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import StepFailed
+from kube_flask.chaos.bench import cpu_application, cpu_databases, overhead
+from kube_flask.chaos.bench.plan import CPU, DATABASES, LOADS, OURS, RECONNECT, REQUEST
+from kube_flask.chaos.bench.platforms import KubeFlask
+from kube_flask.chaos.bench.session import Outcome, Session, wait_healthy
+from kube_flask.chaos.bench.sql import run_alone
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.kubernetes import kube_errors_as
+from kube_flask.chaos.targets.loads import pgbench_load
 
 CLIENTS, PGBENCH_S = 4, 10
 OPTIONS = {**LOADS, RECONNECT: ("--builtin=select-only", "--connect")}

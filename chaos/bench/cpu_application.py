@@ -13,17 +13,17 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
-from chaos.bench import overhead
-from chaos.bench.plan import CPU, OURS, REQUEST
-from chaos.bench.platforms import KubeFlask
-from chaos.bench.session import Outcome, Session, wait_healthy
-from chaos.clients.scheduling import at_once
-from chaos.deadlines import DEADLINES
-from chaos.kube import COMPONENT
-from chaos.target import MARK, TargetError, retry_call
-from chaos.targets.kubernetes import LABELS
-from cluster.kubectl import Kubectl
-from cluster.settings import Settings
+from kube_flask.base.kubectl import Kubectl
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.bench import overhead
+from kube_flask.chaos.bench.plan import CPU, OURS, REQUEST
+from kube_flask.chaos.bench.platforms import KubeFlask
+from kube_flask.chaos.bench.session import Outcome, Session, wait_healthy
+from kube_flask.chaos.clients.scheduling import at_once
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.kube import COMPONENT
+from kube_flask.chaos.target import MARK, TargetError, retry_call
+from kube_flask.chaos.targets.kubernetes import LABELS
 
 REAL, PLAIN = "todo", "plain"
 """The components of the demo application's pods and of the minimal application's."""

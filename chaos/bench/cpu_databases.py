@@ -7,19 +7,19 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from chaos.bench import overhead
-from chaos.bench.plan import CPU, DATABASE_COUNT, DATABASES, OURS
-from chaos.bench.platforms import KubeFlask
-from chaos.bench.session import Session, wait_healthy
-from chaos.bench.sql import run_alone
-from chaos.progress import Progress, RunError
-from chaos.target import wait_until
-from cluster import manifests
-from cluster.images import builder
-from cluster.kind.apply import APPLY
-from cluster.kubectl import Kubectl
-from cluster.settings import Settings
-from cluster.shell import Shell
+from kube_flask.base import manifests
+from kube_flask.base.kubectl import Kubectl
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.bench import overhead
+from kube_flask.chaos.bench.plan import CPU, DATABASE_COUNT, DATABASES, OURS
+from kube_flask.chaos.bench.platforms import KubeFlask
+from kube_flask.chaos.bench.session import Session, wait_healthy
+from kube_flask.chaos.bench.sql import run_alone
+from kube_flask.chaos.progress import Progress, RunError
+from kube_flask.chaos.target import wait_until
+from kube_flask.images import builder
+from kube_flask.kind.apply import APPLY
 
 NAMES = tuple(f"bench_idle_{number}" for number in range(DATABASE_COUNT))
 LISTED = ", ".join(f"'{name}'" for name in NAMES)

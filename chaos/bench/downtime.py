@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from pathlib import Path
 
-from chaos.bench.fault_run import run_fault
-from chaos.bench.plan import RATE
-from chaos.bench.platforms import WORKLOAD, Platform
-from chaos.bench.session import Outcome
-from chaos.checkers.verdict import Verdict
-from chaos.experiment import Experiment, FaultStep
-from chaos.progress import Progress
+from kube_flask.chaos.bench.fault_run import run_fault
+from kube_flask.chaos.bench.plan import RATE
+from kube_flask.chaos.bench.platforms import WORKLOAD, Platform
+from kube_flask.chaos.bench.session import Outcome
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.experiment import Experiment, FaultStep
+from kube_flask.chaos.progress import Progress
 
 KEPT = ("redundancy", "busy_mean", "steal_max", "pace", "until.")
 """The prefixes of the verdict's figures that a record keeps beside the downtime."""

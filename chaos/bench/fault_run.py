@@ -6,16 +6,16 @@ import json
 import time
 from pathlib import Path
 
-from chaos.bench.platforms import Platform
-from chaos.campaign import new_history
-from chaos.checkers.judge import judge
-from chaos.checkers.verdict import Verdict
-from chaos.deadlines import DEADLINES
-from chaos.experiment import Experiment, FaultStep
-from chaos.history import stream
-from chaos.progress import Progress, RunError
-from chaos.report.results import verdict_path
-from chaos.run import recording
+from kube_flask.chaos.bench.platforms import Platform
+from kube_flask.chaos.campaign import new_history
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.experiment import Experiment, FaultStep
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.progress import Progress, RunError
+from kube_flask.chaos.report.results import verdict_path
+from kube_flask.chaos.run import recording
 
 BEFORE_S = 2.0
 """Extra time of undisturbed writes before the fault, in which the health check's load ends."""

@@ -11,14 +11,24 @@ from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from chaos.bench.plan import DIRECT, IDLE, LOADS, OVERHEAD, PATRONI_DIRECT, PGPOOL, POOLED, ROUTES, STOCK
-from chaos.bench.platforms import KubeFlask, Platform
-from chaos.bench.session import Outcome, Session, wait_healthy
-from chaos.bench.sql import run_alone
-from chaos.clients.postgres import Endpoint
-from chaos.faults.pods import init_processes, processes_of
-from chaos.target import TargetError
-from chaos.targets.loads import pgbench_load
+from kube_flask.chaos.bench.plan import (
+    DIRECT,
+    IDLE,
+    LOADS,
+    OVERHEAD,
+    PATRONI_DIRECT,
+    PGPOOL,
+    POOLED,
+    ROUTES,
+    STOCK,
+)
+from kube_flask.chaos.bench.platforms import KubeFlask, Platform
+from kube_flask.chaos.bench.session import Outcome, Session, wait_healthy
+from kube_flask.chaos.bench.sql import run_alone
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.faults.pods import init_processes, processes_of
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.loads import pgbench_load
 
 SETTLE_S, IDLE_S = 30.0, 60.0
 """The pause after the last load, and the length of an idle measurement."""

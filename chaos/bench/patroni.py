@@ -11,18 +11,18 @@ from pathlib import Path
 
 from jinja2 import StrictUndefined, Template
 
-from chaos.bench.platforms import PATRONI_PORTS, SERVICE_PORT, KubeFlask, Patroni
-from chaos.bench.session import wait_healthy
-from chaos.deadlines import DEADLINES
-from chaos.kube import Kube
-from chaos.progress import Progress, while_healing
-from chaos.target import TargetError
-from chaos.targets.clients import prepare
-from cluster import docker
-from cluster.kind import load_images
-from cluster.kubectl import Kubectl, KubectlError
-from cluster.settings import Settings
-from cluster.shell import Shell, StepFailed
+from kube_flask.base import docker
+from kube_flask.base.kubectl import Kubectl, KubectlError
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.chaos.bench.platforms import PATRONI_PORTS, SERVICE_PORT, KubeFlask, Patroni
+from kube_flask.chaos.bench.session import wait_healthy
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.kube import Kube
+from kube_flask.chaos.progress import Progress, while_healing
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.clients import prepare
+from kube_flask.kind import load_images
 
 NAMESPACE = "kube-flask-bench"
 FOLDER = Path(__file__).parent

@@ -13,30 +13,30 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, cast
 
-from chaos.bench.plan import OURS, PATRONI
-from chaos.bench.writer import SteadyWriter
-from chaos.clients.application import CONNECT
-from chaos.clients.generator import LocalLoad
-from chaos.clients.postgres import Endpoint, Login
-from chaos.deadlines import DEADLINES
-from chaos.events import Decision, Present
-from chaos.experiment import Experiment
-from chaos.faults.control import Control
-from chaos.faults.heal import heal_all
-from chaos.faults.nodes import NodeDrained
-from chaos.history import History
-from chaos.kube import Kube, KubeError, PodInfo
-from chaos.observers.kubernetes import STAMPED, decision_in
-from chaos.observers.on_node import Place
-from chaos.observers.sql import QueryFailed, node_samples
-from chaos.observers.watch import MachineLoad
-from chaos.target import Fault, Load, Observer, TargetError, TargetFacts
-from chaos.targets import clients as stored
-from chaos.targets import health
-from chaos.targets.application_pod import APPLICATION, ApplicationLoad, ApplicationPod, Services
-from chaos.targets.clients import Addresses, Clients, Role
-from chaos.targets.kind import KindTarget, Monitor
-from chaos.targets.kubernetes import KubernetesTarget
+from kube_flask.chaos.bench.plan import OURS, PATRONI
+from kube_flask.chaos.bench.writer import SteadyWriter
+from kube_flask.chaos.clients.application import CONNECT
+from kube_flask.chaos.clients.generator import LocalLoad
+from kube_flask.chaos.clients.postgres import Endpoint, Login
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Decision, Present
+from kube_flask.chaos.experiment import Experiment
+from kube_flask.chaos.faults.control import Control
+from kube_flask.chaos.faults.heal import heal_all
+from kube_flask.chaos.faults.nodes import NodeDrained
+from kube_flask.chaos.history import History
+from kube_flask.chaos.kube import Kube, KubeError, PodInfo
+from kube_flask.chaos.observers.kubernetes import STAMPED, decision_in
+from kube_flask.chaos.observers.on_node import Place
+from kube_flask.chaos.observers.sql import QueryFailed, node_samples
+from kube_flask.chaos.observers.watch import MachineLoad
+from kube_flask.chaos.target import Fault, Load, Observer, TargetError, TargetFacts
+from kube_flask.chaos.targets import clients as stored
+from kube_flask.chaos.targets import health
+from kube_flask.chaos.targets.application_pod import APPLICATION, ApplicationLoad, ApplicationPod, Services
+from kube_flask.chaos.targets.clients import Addresses, Clients, Role
+from kube_flask.chaos.targets.kind import KindTarget, Monitor
+from kube_flask.chaos.targets.kubernetes import KubernetesTarget
 
 WORKLOAD = "service"
 SERVICE_PORT, FIRST_PORT = 30450, 30451

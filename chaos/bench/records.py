@@ -11,10 +11,10 @@ from pathlib import Path
 
 from pydantic.dataclasses import dataclass
 
-from chaos.bench.plan import runs_needed
-from chaos.files import append_atomically
-from chaos.origin import Origin
-from chaos.report.results import ReportError, number
+from kube_flask.chaos.bench.plan import runs_needed
+from kube_flask.chaos.files import append_atomically
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.report.results import ReportError, number
 
 
 @dataclass(frozen=True)

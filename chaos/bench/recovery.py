@@ -7,19 +7,26 @@ import random
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from chaos.bench.fault_run import run_fault
-from chaos.bench.plan import APPLICATION_RATE, OUTAGE, RECORDED_CASES, RETURN_FAILED, RETURN_SLOWEST, Case
-from chaos.bench.platforms import KubeFlask, Platform
-from chaos.bench.session import Outcome, wait_healthy
-from chaos.checkers.history_index import HistoryIndex, injections
-from chaos.checkers.recovery import CLIENTS, PREFIX, SLOW_S, recovery_times
-from chaos.checkers.verdict import Verdict
-from chaos.clients.application import CONNECT
-from chaos.events import Operation, Read
-from chaos.experiment import Experiment, FaultStep
-from chaos.faults.name_servers import place_name_server
-from chaos.history import stream
-from chaos.progress import Progress
+from kube_flask.chaos.bench.fault_run import run_fault
+from kube_flask.chaos.bench.plan import (
+    APPLICATION_RATE,
+    OUTAGE,
+    RECORDED_CASES,
+    RETURN_FAILED,
+    RETURN_SLOWEST,
+    Case,
+)
+from kube_flask.chaos.bench.platforms import KubeFlask, Platform
+from kube_flask.chaos.bench.session import Outcome, wait_healthy
+from kube_flask.chaos.checkers.history_index import HistoryIndex, injections
+from kube_flask.chaos.checkers.recovery import CLIENTS, PREFIX, SLOW_S, recovery_times
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.clients.application import CONNECT
+from kube_flask.chaos.events import Operation, Read
+from kube_flask.chaos.experiment import Experiment, FaultStep
+from kube_flask.chaos.faults.name_servers import place_name_server
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.progress import Progress
 
 KEPT = (PREFIX, "until.", "redundancy", "busy_mean", "steal_max", "pace")
 SETTLE_S = 2 * SLOW_S

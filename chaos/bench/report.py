@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from chaos.bench import chart, records, tables
-from chaos.bench.plan import HEADLINE, HEADLINE_RUNS, NODE_LOCAL
-from chaos.bench.records import Record
-from chaos.files import write_atomically
-from chaos.report.results import ReportError, number
+from kube_flask.chaos.bench import chart, records, tables
+from kube_flask.chaos.bench.plan import HEADLINE, HEADLINE_RUNS, NODE_LOCAL
+from kube_flask.chaos.bench.records import Record
+from kube_flask.chaos.files import write_atomically
+from kube_flask.chaos.report.results import ReportError, number
 
 PAGE, CHART = "benchmark.md", "benchmark.svg"
 PUBLISHED, MANUAL = Path("results", "bench.jsonl"), Path("docs", "how-to", PAGE)

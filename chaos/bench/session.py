@@ -9,16 +9,16 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from chaos.bench import records
-from chaos.bench.plan import alternating
-from chaos.bench.platforms import Platform
-from chaos.bench.records import Record, Setup
-from chaos.campaign import MAX_CONSECUTIVE_INVALID, reason_of
-from chaos.checkers.verdict import Verdict
-from chaos.deadlines import DEADLINES
-from chaos.observers.watch import health_problems
-from chaos.progress import HEAL, Progress, RunError
-from chaos.target import wait_until
+from kube_flask.chaos.bench import records
+from kube_flask.chaos.bench.plan import alternating
+from kube_flask.chaos.bench.platforms import Platform
+from kube_flask.chaos.bench.records import Record, Setup
+from kube_flask.chaos.campaign import MAX_CONSECUTIVE_INVALID, reason_of
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.observers.watch import health_problems
+from kube_flask.chaos.progress import HEAL, Progress, RunError
+from kube_flask.chaos.target import wait_until
 
 RECORDS = "records.jsonl"
 UNFINISHED = "The run could not be completed."

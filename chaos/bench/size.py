@@ -9,18 +9,18 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
-from chaos.bench import downtime
-from chaos.bench.plan import OURS, SIZE, SIZE_FAULTS, TABLES
-from chaos.bench.platforms import KubeFlask
-from chaos.bench.session import Outcome, Session, wait_healthy
-from chaos.bench.sql import run_alone
-from chaos.clients.postgres import Endpoint, Login
-from chaos.deadlines import DEADLINES
-from chaos.progress import Progress, RunError
-from chaos.target import TargetError, retry_call, wait_until
-from chaos.targets.health import STATUS
-from chaos.targets.loads.bulk import ROWS_PER_MB
-from cluster.kubectl import Kubectl, KubectlError
+from kube_flask.base.kubectl import Kubectl, KubectlError
+from kube_flask.chaos.bench import downtime
+from kube_flask.chaos.bench.plan import OURS, SIZE, SIZE_FAULTS, TABLES
+from kube_flask.chaos.bench.platforms import KubeFlask
+from kube_flask.chaos.bench.session import Outcome, Session, wait_healthy
+from kube_flask.chaos.bench.sql import run_alone
+from kube_flask.chaos.clients.postgres import Endpoint, Login
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.progress import Progress, RunError
+from kube_flask.chaos.target import TargetError, retry_call, wait_until
+from kube_flask.chaos.targets.health import STATUS
+from kube_flask.chaos.targets.loads.bulk import ROWS_PER_MB
 
 DATABASE = "kube_flask_bench"
 DROP = f"DROP DATABASE IF EXISTS {DATABASE} WITH (FORCE)"

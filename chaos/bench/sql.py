@@ -8,9 +8,9 @@ from typing import Any
 
 import psycopg2
 
-from chaos.clients.ledger import CONNECT_S, one_line_error
-from chaos.clients.postgres import Endpoint, Login, open_connection
-from chaos.target import TargetError
+from kube_flask.chaos.clients.ledger import CONNECT_S, one_line_error
+from kube_flask.chaos.clients.postgres import Endpoint, Login, open_connection
+from kube_flask.chaos.target import TargetError
 
 TIMEOUT = "-c statement_timeout=10min"
 

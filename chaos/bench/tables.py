@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import product
 
-from chaos.bench.plan import (
+from kube_flask.chaos.bench.plan import (
     CASES,
     CPU,
     DATABASES,
@@ -37,10 +37,10 @@ from chaos.bench.plan import (
     SIZE,
     STOCK,
 )
-from chaos.bench.records import Record
-from chaos.checkers.gaps import quantile
-from chaos.origin import measured_on
-from chaos.report.results import MIN_RUNS_FOR_P95
+from kube_flask.chaos.bench.records import Record
+from kube_flask.chaos.checkers.gaps import quantile
+from kube_flask.chaos.origin import measured_on
+from kube_flask.chaos.report.results import MIN_RUNS_FOR_P95
 
 CLIENT_KINDS = {"connections": "new connections", "sessions": "open sessions", "http": "HTTP"}
 BASELINES = ((PGPOOL, DIRECT), (POOLED, STOCK))

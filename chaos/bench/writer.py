@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from chaos.clients.generator import Task
-from chaos.clients.ledger import Ledger
-from chaos.clients.postgres import Session, execute
-from chaos.events import Attempt
-from chaos.observers.recorder import DEADLINE, INSERT
+from kube_flask.chaos.clients.generator import Task
+from kube_flask.chaos.clients.ledger import Ledger
+from kube_flask.chaos.clients.postgres import Session, execute
+from kube_flask.chaos.events import Attempt
+from kube_flask.chaos.observers.recorder import DEADLINE, INSERT
 
 
 class SteadyWriter(Ledger):

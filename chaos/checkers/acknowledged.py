@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from itertools import pairwise
 
-from chaos.checkers.history_index import HistoryIndex, values_by_kind
-from chaos.checkers.verdict import Finding, finding
-from chaos.events import Operation, Read
+from kube_flask.chaos.checkers.history_index import HistoryIndex, values_by_kind
+from kube_flask.chaos.checkers.verdict import Finding, finding
+from kube_flask.chaos.events import Operation, Read
 
 
 def lost(history: HistoryIndex) -> list[Finding]:

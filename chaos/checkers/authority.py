@@ -10,10 +10,10 @@ from __future__ import annotations
 import math
 from itertools import pairwise
 
-from chaos.checkers.history_index import HistoryIndex, presences, present_in
-from chaos.checkers.primaries import Primaries, Term
-from chaos.checkers.verdict import Finding, finding
-from chaos.events import Operation, Read
+from kube_flask.chaos.checkers.history_index import HistoryIndex, presences, present_in
+from kube_flask.chaos.checkers.primaries import Primaries, Term
+from kube_flask.chaos.checkers.verdict import Finding, finding
+from kube_flask.chaos.events import Operation, Read
 
 FREEZES = "node-paused"
 STOOD_STILL_S = 2.0

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from chaos.checkers.history_index import HistoryIndex, Presence, presences, present_in
-from chaos.checkers.verdict import Finding, finding
-from chaos.events import Budget
+from kube_flask.chaos.checkers.history_index import HistoryIndex, Presence, presences, present_in
+from kube_flask.chaos.checkers.verdict import Finding, finding
+from kube_flask.chaos.events import Budget
 
 VOLUNTARY = frozenset({"node-drained"})
 """Faults that use the eviction API and must respect the budget. All other faults may violate it."""

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import math
 
-from chaos.checkers.history_index import HistoryIndex
-from chaos.checkers.verdict import Finding, finding
-from chaos.events import BULK, SESSION_ENDED, Operation, Sample
+from kube_flask.chaos.checkers.history_index import HistoryIndex
+from kube_flask.chaos.checkers.verdict import Finding, finding
+from kube_flask.chaos.events import BULK, SESSION_ENDED, Operation, Sample
 
 
 def failover(history: HistoryIndex) -> list[Finding]:

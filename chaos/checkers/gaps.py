@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import accumulate, chain, pairwise
 from typing import Literal
 
-from chaos.checkers.history_index import (
+from kube_flask.chaos.checkers.history_index import (
     PHASES,
     HistoryIndex,
     injections,
@@ -23,8 +23,8 @@ from chaos.checkers.history_index import (
     presences,
     present_in,
 )
-from chaos.checkers.verdict import Finding, finding
-from chaos.events import Decision, FaultMark, Operation, Read
+from kube_flask.chaos.checkers.verdict import Finding, finding
+from kube_flask.chaos.events import Decision, FaultMark, Operation, Read
 
 LATE_S = 0.05
 """The most by which the load generator may start operations late, at the 99th percentile.

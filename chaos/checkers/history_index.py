@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from chaos.events import (
+from kube_flask.chaos.events import (
     Budget,
     Decision,
     Event,

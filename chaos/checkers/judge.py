@@ -9,11 +9,20 @@ import gc
 import math
 from collections.abc import Callable, Iterable, Iterator
 
-from chaos.checkers import acknowledged, authority, budget, disruption, gaps, pairs, recovery, status
-from chaos.checkers.history_index import HistoryIndex, injections, kind_of, last_mark
-from chaos.checkers.verdict import CHECKERS, OF_PAIRS, Finding, Verdict
-from chaos.deadlines import DEADLINES
-from chaos.events import PATIENT, Event
+from kube_flask.chaos.checkers import (
+    acknowledged,
+    authority,
+    budget,
+    disruption,
+    gaps,
+    pairs,
+    recovery,
+    status,
+)
+from kube_flask.chaos.checkers.history_index import HistoryIndex, injections, kind_of, last_mark
+from kube_flask.chaos.checkers.verdict import CHECKERS, OF_PAIRS, Finding, Verdict
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import PATIENT, Event
 
 __all__ = ["CHECKERS", "Finding", "Verdict", "invalid_because", "judge"]
 

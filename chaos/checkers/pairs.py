@@ -11,11 +11,11 @@ import math
 from dataclasses import dataclass
 from statistics import fmean
 
-from chaos.checkers.gaps import WAIT_S, by_workload, silences
-from chaos.checkers.history_index import HistoryIndex, presences
-from chaos.checkers.verdict import CLIENT_ERROR, CLIENT_WAIT, Finding, finding
-from chaos.events import LOGIN_FAILED, Operation, Read
-from chaos.pairs.plan import AND, SWITCHOVER
+from kube_flask.chaos.checkers.gaps import WAIT_S, by_workload, silences
+from kube_flask.chaos.checkers.history_index import HistoryIndex, presences
+from kube_flask.chaos.checkers.verdict import CLIENT_ERROR, CLIENT_WAIT, Finding, finding
+from kube_flask.chaos.events import LOGIN_FAILED, Operation, Read
+from kube_flask.chaos.pairs.plan import AND, SWITCHOVER
 
 LOST_S, LOST_IN_SWITCHOVER_S = 1.0, 4.0
 CLOSED_BY_SWITCHOVER = "pgpool"

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 
-from chaos.checkers.history_index import HistoryIndex
-from chaos.events import Operation, Read, Sample
+from kube_flask.chaos.checkers.history_index import HistoryIndex
+from kube_flask.chaos.events import Operation, Read, Sample
 
 Term = tuple[int, int]
 """Epoch and timeline. The epoch is written shortly after a promotion, so until then the timeline orders the terms."""

@@ -9,9 +9,9 @@ import math
 from collections.abc import Iterable
 from itertools import chain
 
-from chaos.checkers.history_index import HistoryIndex, injections
-from chaos.checkers.verdict import Finding, finding
-from chaos.events import Operation, Read
+from kube_flask.chaos.checkers.history_index import HistoryIndex, injections
+from kube_flask.chaos.checkers.verdict import Finding, finding
+from kube_flask.chaos.events import Operation, Read
 
 SLOW_S = 2.0
 """An operation that takes longer counts like one that failed."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from chaos.checkers.verdict import RESTORED, Finding, finding
-from chaos.events import Operation
+from kube_flask.chaos.checkers.verdict import RESTORED, Finding, finding
+from kube_flask.chaos.events import Operation
 
 
 @dataclass(frozen=True)

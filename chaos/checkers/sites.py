@@ -6,7 +6,7 @@ import math
 from bisect import bisect
 from collections.abc import Iterable, Sequence
 
-from chaos.events import Operation
+from kube_flask.chaos.events import Operation
 
 __all__ = ["acknowledged_by_former_site"]
 

@@ -13,10 +13,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, groupby
 
-from chaos.checkers.gaps import by_workload
-from chaos.checkers.history_index import HistoryIndex, kind_of, presences, present_in
-from chaos.checkers.verdict import Finding, finding
-from chaos.events import PATIENT, Operation, Read, Status
+from kube_flask.chaos.checkers.gaps import by_workload
+from kube_flask.chaos.checkers.history_index import HistoryIndex, kind_of, presences, present_in
+from kube_flask.chaos.checkers.verdict import Finding, finding
+from kube_flask.chaos.events import PATIENT, Operation, Read, Status
 
 NOTICED_S = 15.0
 """From this long after the start of an outage, the status must not be healthy."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from chaos.events import Run, dump
+from kube_flask.chaos.events import Run, dump
 
 CHECKERS = (
     "lost",

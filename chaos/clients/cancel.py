@@ -10,9 +10,9 @@ from contextlib import suppress
 import psycopg2
 from psycopg2.extensions import connection, cursor
 
-from chaos.clients.generator import wait_for_fd
-from chaos.clients.postgres import execute, wait_for_result
-from chaos.observers.recorder import CANCEL_S, LIBPQ, new_cancel_request
+from kube_flask.chaos.clients.generator import wait_for_fd
+from kube_flask.chaos.clients.postgres import execute, wait_for_result
+from kube_flask.chaos.observers.recorder import CANCEL_S, LIBPQ, new_cancel_request
 
 POLLING_READING, POLLING_WRITING = 1, 2
 """The values of libpq's PostgresPollingStatusType with which a request is still in progress."""

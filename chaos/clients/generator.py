@@ -24,11 +24,16 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Literal
 
-from chaos.clients.scheduling import prefer_this_process, prefer_thread, prefer_threads, release_threads
-from chaos.events import Attempt, Operation, Read
-from chaos.history import History
-from chaos.observers.recorder import DEADLINE
-from chaos.target import TargetError
+from kube_flask.chaos.clients.scheduling import (
+    prefer_this_process,
+    prefer_thread,
+    prefer_threads,
+    release_threads,
+)
+from kube_flask.chaos.events import Attempt, Operation, Read
+from kube_flask.chaos.history import History
+from kube_flask.chaos.observers.recorder import DEADLINE
+from kube_flask.chaos.target import TargetError
 
 PRIORITY_REFRESH_S = 0.5
 SLOW_DOWN_AFTER_S = 5.0

@@ -16,9 +16,9 @@ from typing import Literal
 import psycopg2
 from psycopg2.extensions import TRANSACTION_STATUS_IDLE, connection
 
-from chaos.clients.cancel import execute_or_cancel
-from chaos.clients.generator import Task, Workload
-from chaos.clients.postgres import (
+from kube_flask.chaos.clients.cancel import execute_or_cancel
+from kube_flask.chaos.clients.generator import Task, Workload
+from kube_flask.chaos.clients.postgres import (
     Endpoint,
     Login,
     Servers,
@@ -27,9 +27,9 @@ from chaos.clients.postgres import (
     execute,
     open_connection,
 )
-from chaos.events import CHECK, RETRY, Attempt, Present
-from chaos.observers.recorder import DEADLINE, explain, outcome_of
-from chaos.target import TargetError, wait_until
+from kube_flask.chaos.events import CHECK, RETRY, Attempt, Present
+from kube_flask.chaos.observers.recorder import DEADLINE, explain, outcome_of
+from kube_flask.chaos.target import TargetError, wait_until
 
 MAX_UNKNOWN_WRITES = 64
 """How many writes with an unknown outcome are remembered. Older ones have been read back often enough."""

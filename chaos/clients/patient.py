@@ -11,11 +11,11 @@ from dataclasses import replace
 
 import psycopg2
 
-from chaos.clients.generator import Task, Workload
-from chaos.clients.ledger import insert, roll_back
-from chaos.clients.postgres import Endpoint, Login, Servers, Session
-from chaos.events import LOGIN_FAILED, SESSION_ENDED, Attempt
-from chaos.observers.recorder import DEADLINE, INSERT, explain
+from kube_flask.chaos.clients.generator import Task, Workload
+from kube_flask.chaos.clients.ledger import insert, roll_back
+from kube_flask.chaos.clients.postgres import Endpoint, Login, Servers, Session
+from kube_flask.chaos.events import LOGIN_FAILED, SESSION_ENDED, Attempt
+from kube_flask.chaos.observers.recorder import DEADLINE, INSERT, explain
 
 SESSIONS = 4
 WRITE_TIMEOUT_S = 50.0

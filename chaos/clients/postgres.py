@@ -15,7 +15,7 @@ from typing import Any, cast
 import psycopg2
 from psycopg2.extensions import POLL_OK, POLL_READ, connection, cursor
 
-from chaos.clients.generator import wait_for_fd
+from kube_flask.chaos.clients.generator import wait_for_fd
 
 NAME = "kube-flask-chaos"
 RECONNECT_DELAY_S = 0.2

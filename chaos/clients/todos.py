@@ -12,9 +12,9 @@ from dataclasses import dataclass
 import requests
 from urllib3.exceptions import NewConnectionError
 
-from chaos.clients.generator import Task, Workload, in_thread
-from chaos.events import Attempt, Outcome
-from chaos.observers.recorder import DEADLINE
+from kube_flask.chaos.clients.generator import Task, Workload, in_thread
+from kube_flask.chaos.events import Attempt, Outcome
+from kube_flask.chaos.observers.recorder import DEADLINE
 
 BROWSERS = 4
 """Enough browser sessions that other sessions write between one session's write and its read."""

@@ -17,10 +17,10 @@ from queue import SimpleQueue
 from textwrap import dedent
 from typing import Protocol
 
-from chaos.clients.scheduling import at_once
-from chaos.events import Eviction
-from chaos.kube import Kube, NodeInfo
-from chaos.target import TargetError
+from kube_flask.chaos.clients.scheduling import at_once
+from kube_flask.chaos.events import Eviction
+from kube_flask.chaos.kube import Kube, NodeInfo
+from kube_flask.chaos.target import TargetError
 
 NODE = Path(__file__).with_name("node.sh")
 SCRIPTS = dict(re.findall(r"(?ms)^(\w+)\(\) {\n(.*?)^}\n", NODE.read_text()))

@@ -15,14 +15,14 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from chaos.clients.scheduling import at_once
-from chaos.deadlines import DEADLINES
-from chaos.faults.control import ClusterFault, Control, FaultError, injection_time
-from chaos.faults.kinds import FaultKind
-from chaos.faults.nodes import cordon, uncordon
-from chaos.faults.pods import init_processes, processes_of
-from chaos.kube import KubeError
-from chaos.target import wait_until
+from kube_flask.chaos.clients.scheduling import at_once
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults.control import ClusterFault, Control, FaultError, injection_time
+from kube_flask.chaos.faults.kinds import FaultKind
+from kube_flask.chaos.faults.nodes import cordon, uncordon
+from kube_flask.chaos.faults.pods import init_processes, processes_of
+from kube_flask.chaos.kube import KubeError
+from kube_flask.chaos.target import wait_until
 
 SCRIPT = Path(__file__).with_name("disks.sh").read_text()
 IMAGE_SIZE = "16G"

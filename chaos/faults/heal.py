@@ -6,9 +6,9 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 
-from chaos.faults.control import PAUSED, RUNNING, Control, script
-from chaos.faults.network import CHAIN
-from chaos.faults.nodes import MANIFESTS, uncordon, wait_for_api, wait_ready
+from kube_flask.chaos.faults.control import PAUSED, RUNNING, Control, script
+from kube_flask.chaos.faults.network import CHAIN
+from kube_flask.chaos.faults.nodes import MANIFESTS, uncordon, wait_for_api, wait_ready
 
 HEAL = script("heal", "hog_end", "remove_chains", "manifests_back")
 

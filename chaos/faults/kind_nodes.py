@@ -22,7 +22,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import takewhile
 from typing import Any
 
-from chaos.faults.control import RECREATE_HINT, RUN_S, FaultError
+from kube_flask.chaos.faults.control import RECREATE_HINT, RUN_S, FaultError
 
 DOCKER_TIMEOUT_S = 60.0
 HIGH_PRIORITY = ("nice", "--adjustment=-20")

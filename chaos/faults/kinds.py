@@ -10,9 +10,9 @@ from typing import Any, Literal
 
 import yaml
 
-from chaos.faults import network, nodes, pods
-from chaos.faults.control import Control
-from chaos.target import Fault
+from kube_flask.chaos.faults import network, nodes, pods
+from kube_flask.chaos.faults.control import Control
+from kube_flask.chaos.target import Fault
 
 Aim = Literal["member", "node", "pool", "link", "cluster"]
 Make = Callable[[Control, str, str], Fault]

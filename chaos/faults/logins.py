@@ -19,8 +19,8 @@ from typing import Any
 import psycopg2
 from psycopg2.extensions import connection
 
-from chaos.clients.ledger import one_line_error
-from chaos.faults.control import FaultError
+from kube_flask.chaos.clients.ledger import one_line_error
+from kube_flask.chaos.faults.control import FaultError
 
 SLOW_LOGINS, LOGIN_STORM = "logins-slow", "login-storm"
 LOGIN_FAULTS = {

@@ -6,11 +6,11 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from chaos.deadlines import DEADLINES
-from chaos.faults.control import Control, FaultError
-from chaos.faults.nodes import cordon, uncordon
-from chaos.kube import PodInfo
-from chaos.target import Fault, wait_until
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults.control import Control, FaultError
+from kube_flask.chaos.faults.nodes import cordon, uncordon
+from kube_flask.chaos.kube import PodInfo
+from kube_flask.chaos.target import Fault, wait_until
 
 NODE_CUT_SPARING_DNS = "node-cut-sparing-dns"
 DNS_FAULTS = {NODE_CUT_SPARING_DNS: "CoreDNS is moved off the node, and then the node's packets are dropped"}

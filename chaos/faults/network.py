@@ -17,9 +17,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal, NamedTuple
 
-from chaos.clients.scheduling import at_once
-from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, injection_time, script
-from chaos.kube import NodeInfo
+from kube_flask.chaos.clients.scheduling import at_once
+from kube_flask.chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, injection_time, script
+from kube_flask.chaos.kube import NodeInfo
 
 CHAIN = "KF-CHAOS-"
 """The name prefix of all chains that faults create."""

@@ -10,9 +10,9 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable
 
-from chaos.deadlines import DEADLINES
-from chaos.events import Eviction
-from chaos.faults.control import (
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Eviction
+from kube_flask.chaos.faults.control import (
     PAUSED,
     RECREATE_HINT,
     RUNNING,
@@ -22,8 +22,8 @@ from chaos.faults.control import (
     injection_time,
     script,
 )
-from chaos.kube import KubeError, PodInfo
-from chaos.target import wait_until
+from kube_flask.chaos.kube import KubeError, PodInfo
+from kube_flask.chaos.target import wait_until
 
 HOG, HOG_END = script("hog"), script("hog_end")
 HOG_S = 600

@@ -10,9 +10,9 @@ import psycopg2
 import psycopg2.errors
 from psycopg2.extensions import cursor
 
-from chaos.clients.ledger import one_line_error
-from chaos.clients.postgres import Endpoint, Login, open_connection
-from chaos.faults.control import FaultError
+from kube_flask.chaos.clients.ledger import one_line_error
+from kube_flask.chaos.clients.postgres import Endpoint, Login, open_connection
+from kube_flask.chaos.faults.control import FaultError
 
 PAGE_CORRUPTED = "page-corrupted"
 PAGE_FAULTS = {PAGE_CORRUPTED: "pages of a table are overwritten on the primary, and a client reads them"}

@@ -10,9 +10,9 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
-from chaos.events import Event, FaultMark, Run, Sample
-from chaos.experiment import FaultStep
-from chaos.faults.kinds import KINDS, Aim
+from kube_flask.chaos.events import Event, FaultMark, Run, Sample
+from kube_flask.chaos.experiment import FaultStep
+from kube_flask.chaos.faults.kinds import KINDS, Aim
 
 AT_ONCE = 3
 HOLD_S = (5.0, 30.0)

@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from chaos.clients.scheduling import at_once
-from chaos.deadlines import DEADLINES
-from chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, injection_time, script
-from chaos.kube import KubeError
-from chaos.target import TargetError, wait_until
+from kube_flask.chaos.clients.scheduling import at_once
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults.control import RUNNING, ClusterFault, Control, FaultError, injection_time, script
+from kube_flask.chaos.kube import KubeError
+from kube_flask.chaos.target import TargetError, wait_until
 
 PROCESSES, SIGNAL = script("processes"), script("signal")
 FOUND_S = 20.0

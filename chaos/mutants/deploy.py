@@ -15,7 +15,11 @@ from typing import Any
 
 import yaml
 
-from chaos.mutants.table import (
+from kube_flask.base import manifests
+from kube_flask.base.kubectl import Kubectl, KubectlError
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.chaos.mutants.table import (
     MARK,
     MUTANTS,
     OWNERS,
@@ -26,13 +30,9 @@ from chaos.mutants.table import (
     patched,
     rolled,
 )
-from chaos.progress import while_healing
-from chaos.target import TargetError, retry_call
-from chaos.targets.health import STATUS
-from cluster import manifests
-from cluster.kubectl import Kubectl, KubectlError
-from cluster.settings import Settings
-from cluster.shell import Shell, StepFailed
+from kube_flask.chaos.progress import while_healing
+from kube_flask.chaos.target import TargetError, retry_call
+from kube_flask.chaos.targets.health import STATUS
 
 ROLLOUT_S = 120
 SETTLE_S = 120.0
@@ -128,7 +128,7 @@ class Platform:
         self._say("backups continue in the mutant's WAL archive: a restore across that period may fail")
 
     def _apply(self, documents: Sequence[Document]) -> None:
-        # Use the same field manager as cluster/kind/apply.py, so that fields missing from the documents are removed.
+        # Use the same field manager as kube_flask/kind/apply.py, so that fields missing from the documents are removed.
         text = yaml.safe_dump_all(documents)
         self._kubectl.run("apply", "--server-side", "--force-conflicts", "--filename=-", stdin=text)
 

@@ -22,24 +22,24 @@ from typing import Literal
 from rich.console import Console
 from rich.table import Table
 
-from chaos.campaign import EXCUSABLE, new_history
-from chaos.checkers.verdict import Verdict
-from chaos.clients.scheduling import prefer_this_process
-from chaos.code_hash import deployed_code
-from chaos.experiment import Experiment, ExperimentError
-from chaos.files import write_atomically
-from chaos.mutants.deploy import Platform, RestoreError
-from chaos.mutants.table import MUTANTS, Mutant, experiment_of
-from chaos.origin import Origin
-from chaos.progress import FOUND, INVALID, PASSED, Progress, RunError, worst
-from chaos.report.results import ReportError, number
-from chaos.restore_experiment import run_beside
-from chaos.run import run_experiment
-from chaos.settings import Settings, SettingsError, exclusive_lock
-from chaos.target import TargetError, TargetFacts
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings as ClusterSettings
-from synth.settings import RELEASE
+from kube_flask.base.settings import Settings as ClusterSettings
+from kube_flask.chaos.campaign import EXCUSABLE, new_history
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.clients.scheduling import prefer_this_process
+from kube_flask.chaos.code_hash import deployed_code
+from kube_flask.chaos.experiment import Experiment, ExperimentError
+from kube_flask.chaos.files import write_atomically
+from kube_flask.chaos.mutants.deploy import Platform, RestoreError
+from kube_flask.chaos.mutants.table import MUTANTS, Mutant, experiment_of
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.progress import FOUND, INVALID, PASSED, Progress, RunError, worst
+from kube_flask.chaos.report.results import ReportError, number
+from kube_flask.chaos.restore_experiment import run_beside
+from kube_flask.chaos.run import run_experiment
+from kube_flask.chaos.settings import Settings, SettingsError, exclusive_lock
+from kube_flask.chaos.target import TargetError, TargetFacts
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.synth.settings import RELEASE
 
 SHARE = 0.15
 """The fraction of an experiment's clients that run. A mutant is killed only if enough writes are in flight."""

@@ -16,8 +16,8 @@ from typing import Any
 import yaml
 from pydantic.dataclasses import dataclass
 
-from chaos.checkers.verdict import CHECKERS, RESTORED
-from chaos.experiment import Experiment, load
+from kube_flask.chaos.checkers.verdict import CHECKERS, RESTORED
+from kube_flask.chaos.experiment import Experiment, load
 
 Document = dict[str, Any]
 Change = Mapping[str, Any]

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from queue import SimpleQueue
 
-from chaos.events import Decision, Eviction
-from chaos.history import History
-from chaos.kube import ALLOWED, Kube, KubeError
+from kube_flask.chaos.events import Decision, Eviction
+from kube_flask.chaos.history import History
+from kube_flask.chaos.kube import ALLOWED, Kube, KubeError
 
 EVERY_S = 1.0
 """Each poll makes up to four API requests. Five polls a second would use a tenth of a two-core machine."""

@@ -18,11 +18,21 @@ from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any
 
-from chaos.clients.postgres import Login
-from chaos.events import Decision, Event, Machine, Operation, PoolView, Present, Read, Sample, parse
-from chaos.history import History
-from chaos.kube import KubeError
-from chaos.observers import recorder
+from kube_flask.chaos.clients.postgres import Login
+from kube_flask.chaos.events import (
+    Decision,
+    Event,
+    Machine,
+    Operation,
+    PoolView,
+    Present,
+    Read,
+    Sample,
+    parse,
+)
+from kube_flask.chaos.history import History
+from kube_flask.chaos.kube import KubeError
+from kube_flask.chaos.observers import recorder
 
 LONGEST_S = 1800.0
 """The recorder exits by itself after this time, in case the runner has crashed."""

@@ -14,10 +14,10 @@ from typing import Any
 import psycopg2
 from psycopg2.extensions import cursor
 
-from chaos.clients.postgres import Endpoint, Login, parameters
-from chaos.events import PoolView, Sample
-from chaos.history import History
-from chaos.observers import recorder
+from kube_flask.chaos.clients.postgres import Endpoint, Login, parameters
+from kube_flask.chaos.events import PoolView, Sample
+from kube_flask.chaos.history import History
+from kube_flask.chaos.observers import recorder
 
 EVERY_S = 0.2
 REFRESH_S = 1.0

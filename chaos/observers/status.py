@@ -16,14 +16,14 @@ from contextlib import suppress
 from itertools import cycle, islice
 from subprocess import DEVNULL, PIPE
 
-from chaos.checkers.history_index import STATUS_OBSERVED
-from chaos.checkers.status import NOTICED_S, is_sql_client
-from chaos.events import Decision, Status
-from chaos.history import History
-from chaos.observers.on_node import Place
-from chaos.observers.watch import SOURCE
-from chaos.target import Load, TargetError
-from chaos.targets.health import STATUS
+from kube_flask.chaos.checkers.history_index import STATUS_OBSERVED
+from kube_flask.chaos.checkers.status import NOTICED_S, is_sql_client
+from kube_flask.chaos.events import Decision, Status
+from kube_flask.chaos.history import History
+from kube_flask.chaos.observers.on_node import Place
+from kube_flask.chaos.observers.watch import SOURCE
+from kube_flask.chaos.target import Load, TargetError
+from kube_flask.chaos.targets.health import STATUS
 
 POLL_S = 0.5
 """Interval between polls of the clients' counts."""

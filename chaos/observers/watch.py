@@ -16,10 +16,10 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from chaos.deadlines import DEADLINES
-from chaos.events import Decision, Health, Machine
-from chaos.history import History
-from chaos.target import Observer, Target, TargetError
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Decision, Health, Machine
+from kube_flask.chaos.history import History
+from kube_flask.chaos.target import Observer, Target, TargetError
 
 SOURCE = "chaos"
 """The `source` of Decision events that the chaos suite itself records."""

@@ -6,13 +6,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from chaos.clients.ledger import run_statement
-from chaos.clients.postgres import Endpoint, Login
-from chaos.deadlines import DEADLINES
-from chaos.target import TargetError, retry_call, wait_until
-from chaos.targets.clients import ANY_POOL
-from chaos.targets.kind import KindTarget
-from chaos.targets.kind_node_ports import pooled_port
+from kube_flask.chaos.clients.ledger import run_statement
+from kube_flask.chaos.clients.postgres import Endpoint, Login
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.target import TargetError, retry_call, wait_until
+from kube_flask.chaos.targets.clients import ANY_POOL
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.chaos.targets.kind_node_ports import pooled_port
 
 POLL_S = 0.5
 

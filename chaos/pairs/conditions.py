@@ -17,16 +17,16 @@ import psycopg2
 import psycopg2.errors
 from psycopg2.extensions import connection
 
-from chaos.clients.ledger import CONNECT_S, run_statement
-from chaos.clients.postgres import Endpoint, open_connection
-from chaos.deadlines import DEADLINES
-from chaos.faults.disks import DiskFull, DiskSlow
-from chaos.faults.kinds import KINDS
-from chaos.faults.network import SERVER_PORT, NodeRules, PacketsDropped, Rule
-from chaos.faults.pods import processes_of
-from chaos.pairs.cluster import Cluster
-from chaos.pairs.plan import OF_SESSION, Round
-from chaos.target import Fault, retry_call
+from kube_flask.chaos.clients.ledger import CONNECT_S, run_statement
+from kube_flask.chaos.clients.postgres import Endpoint, open_connection
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults.disks import DiskFull, DiskSlow
+from kube_flask.chaos.faults.kinds import KINDS
+from kube_flask.chaos.faults.network import SERVER_PORT, NodeRules, PacketsDropped, Rule
+from kube_flask.chaos.faults.pods import processes_of
+from kube_flask.chaos.pairs.cluster import Cluster
+from kube_flask.chaos.pairs.plan import OF_SESSION, Round
+from kube_flask.chaos.target import Fault, retry_call
 
 VOLUME = "/var/lib/postgresql"
 NEED_LOOP_DEVICE = ("slow", "full")

@@ -5,13 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from chaos.faults.kinds import KINDS
-from chaos.faults.pods import SIGNAL, processes_of, top_level
-from chaos.kube import PodInfo
-from chaos.pairs.cluster import POLL_S, Cluster, require
-from chaos.pairs.plan import BACKUP, OF_STANDBY, POOLER_RESTART, RELOAD, STANDBY_RESTART, SWITCHOVER, Round
-from chaos.target import TargetError, wait_until
-from chaos.targets.health import ATTACHED
+from kube_flask.chaos.faults.kinds import KINDS
+from kube_flask.chaos.faults.pods import SIGNAL, processes_of, top_level
+from kube_flask.chaos.kube import PodInfo
+from kube_flask.chaos.pairs.cluster import POLL_S, Cluster, require
+from kube_flask.chaos.pairs.plan import (
+    BACKUP,
+    OF_STANDBY,
+    POOLER_RESTART,
+    RELOAD,
+    STANDBY_RESTART,
+    SWITCHOVER,
+    Round,
+)
+from kube_flask.chaos.target import TargetError, wait_until
+from kube_flask.chaos.targets.health import ATTACHED
 
 SICK_START_S = 8.0
 """How long a restarted standby stays in its condition if it does not become ready in it."""

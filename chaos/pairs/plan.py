@@ -6,8 +6,8 @@ import random
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from chaos.events import Event, FaultMark, Run
-from chaos.experiment import ExperimentError
+from kube_flask.chaos.events import Event, FaultMark, Run
+from kube_flask.chaos.experiment import ExperimentError
 
 OF_STANDBY = ("paused", "slow", "full", "recloning")
 OF_SESSION = ("idle", "aborted", "copy", "lock")

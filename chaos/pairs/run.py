@@ -16,24 +16,24 @@ from pathlib import Path
 
 import psycopg2
 
-from chaos.campaign import new_history
-from chaos.checkers.judge import judge
-from chaos.clients.generator import LocalLoad, Workload
-from chaos.clients.ledger import one_line_error
-from chaos.clients.patient import PatientLedger, PatientLogins
-from chaos.deadlines import DEADLINES
-from chaos.events import PATIENT, FaultMark
-from chaos.experiment import Experiment
-from chaos.history import History, stream
-from chaos.pairs.cluster import Cluster, require
-from chaos.pairs.conditions import NEED_LOOP_DEVICE, Condition, condition_of
-from chaos.pairs.ordinary_events import EVENTS
-from chaos.pairs.plan import OF_STANDBY, SWITCHOVER, Round
-from chaos.pairs.summary import Played
-from chaos.progress import SILENT, Progress, RunError
-from chaos.run import Recording, recording, wait_ready
-from chaos.target import Fault, TargetError
-from chaos.targets.kind import KindTarget
+from kube_flask.chaos.campaign import new_history
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.clients.generator import LocalLoad, Workload
+from kube_flask.chaos.clients.ledger import one_line_error
+from kube_flask.chaos.clients.patient import PatientLedger, PatientLogins
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import PATIENT, FaultMark
+from kube_flask.chaos.experiment import Experiment
+from kube_flask.chaos.history import History, stream
+from kube_flask.chaos.pairs.cluster import Cluster, require
+from kube_flask.chaos.pairs.conditions import NEED_LOOP_DEVICE, Condition, condition_of
+from kube_flask.chaos.pairs.ordinary_events import EVENTS
+from kube_flask.chaos.pairs.plan import OF_STANDBY, SWITCHOVER, Round
+from kube_flask.chaos.pairs.summary import Played
+from kube_flask.chaos.progress import SILENT, Progress, RunError
+from kube_flask.chaos.run import Recording, recording, wait_ready
+from kube_flask.chaos.target import Fault, TargetError
+from kube_flask.chaos.targets.kind import KindTarget
 
 RATE = 8.0
 """Writes a second of each client. A wait counts from 0.4 s, so the interval must be well below that."""

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from rich.table import Table
 
-from chaos.checkers.pairs import allowed_s
-from chaos.checkers.verdict import CLIENT_ERROR, CLIENT_WAIT, OF_PAIRS, Verdict
-from chaos.events import PATIENT
-from chaos.pairs.plan import Round
-from chaos.progress import FOUND, INVALID, PASSED
+from kube_flask.chaos.checkers.pairs import allowed_s
+from kube_flask.chaos.checkers.verdict import CLIENT_ERROR, CLIENT_WAIT, OF_PAIRS, Verdict
+from kube_flask.chaos.events import PATIENT
+from kube_flask.chaos.pairs.plan import Round
+from kube_flask.chaos.progress import FOUND, INVALID, PASSED
 
 COLUMNS = {
     "pgpool-login": "5432\nlogins",

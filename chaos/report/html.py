@@ -14,8 +14,8 @@ from typing import Any
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from chaos.history import stream
-from chaos.report.results import (
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.report.results import (
     CONDITIONS,
     MIN_RUNS_FOR_P95,
     Distribution,
@@ -26,7 +26,7 @@ from chaos.report.results import (
     met,
     seconds,
 )
-from chaos.report.timeline import Scene, draw, scenes
+from kube_flask.chaos.report.timeline import Scene, draw, scenes
 
 FAILING = 3
 """How many of a series' newest failed runs are drawn."""

@@ -18,14 +18,14 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from chaos.checkers.gaps import STEPS, quantile
-from chaos.checkers.judge import judge
-from chaos.checkers.verdict import CHECKERS, Finding
-from chaos.events import Run
-from chaos.experiment import Experiment, Objective
-from chaos.files import append_atomically, write_atomically
-from chaos.history import stream
-from chaos.origin import Origin
+from kube_flask.chaos.checkers.gaps import STEPS, quantile
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.checkers.verdict import CHECKERS, Finding
+from kube_flask.chaos.events import Run
+from kube_flask.chaos.experiment import Experiment, Objective
+from kube_flask.chaos.files import append_atomically, write_atomically
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.origin import Origin
 
 MIN_RUNS_FOR_P95 = 20
 """With fewer runs than this, the p95 equals the maximum and says little."""

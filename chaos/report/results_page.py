@@ -17,13 +17,13 @@ from pathlib import Path
 import yaml
 from pydantic.dataclasses import dataclass
 
-from chaos.checkers.gaps import STEPS
-from chaos.experiment import Experiment, load, names
-from chaos.files import write_atomically
-from chaos.origin import measured_on
-from chaos.report import html
-from chaos.report.html import TEMPLATES, as_json, chosen, pictures, render, typical
-from chaos.report.results import (
+from kube_flask.chaos.checkers.gaps import STEPS
+from kube_flask.chaos.experiment import Experiment, load, names
+from kube_flask.chaos.files import write_atomically
+from kube_flask.chaos.origin import measured_on
+from kube_flask.chaos.report import html
+from kube_flask.chaos.report.html import TEMPLATES, as_json, chosen, pictures, render, typical
+from kube_flask.chaos.report.results import (
     MIN_RUNS_FOR_P95,
     Measured,
     Result,

@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from xml.sax.saxutils import quoteattr
 
-from chaos.checkers.gaps import by_workload, silences
-from chaos.checkers.history_index import presences
-from chaos.events import Decision, Event, FaultMark, Health, Operation, PoolView, Read, Sample
+from kube_flask.chaos.checkers.gaps import by_workload, silences
+from kube_flask.chaos.checkers.history_index import presences
+from kube_flask.chaos.events import Decision, Event, FaultMark, Health, Operation, PoolView, Read, Sample
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -21,20 +21,20 @@ from typing import IO, Self
 from lightkube.resources.core_v1 import Pod
 from psycopg2.extensions import make_dsn
 
-from chaos.clients import application
-from chaos.clients.postgres import Login
-from chaos.deadlines import DEADLINES
-from chaos.events import Operation, Read
-from chaos.history import History
-from chaos.kube import Kube
-from chaos.observers import recorder
-from chaos.observers.on_node import END_S, LOADER, collect, in_container
-from chaos.target import Load, TargetError, wait_until
-from chaos.targets.kubernetes import LABELS
-from cluster.kind import load_images
-from cluster.settings import Settings
-from cluster.shell import Shell, StepFailed
-from synth.client_options import LIBPQ_OPTIONS
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.chaos.clients import application
+from kube_flask.chaos.clients.postgres import Login
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Operation, Read
+from kube_flask.chaos.history import History
+from kube_flask.chaos.kube import Kube
+from kube_flask.chaos.observers import recorder
+from kube_flask.chaos.observers.on_node import END_S, LOADER, collect, in_container
+from kube_flask.chaos.target import Load, TargetError, wait_until
+from kube_flask.chaos.targets.kubernetes import LABELS
+from kube_flask.kind import load_images
+from kube_flask.synth.client_options import LIBPQ_OPTIONS
 
 APPLICATION = {
     application.CONNECT: "an ordinary application in a pod, with only what a role's Secret provides"

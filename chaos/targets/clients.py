@@ -16,16 +16,16 @@ from pathlib import Path
 
 import psycopg2
 
-from chaos.clients import ledger
-from chaos.clients.generator import Workload
-from chaos.clients.ledger import Kind, Ledger, LedgerReads, Probe
-from chaos.clients.patient import PatientLedger
-from chaos.clients.postgres import NAME, Endpoint, Login
-from chaos.clients.todos import KeyedTodos, TodoForms, TodoReads, Todos
-from chaos.events import Present
-from chaos.observers.recorder import SECRETS
-from chaos.target import TargetError, retry_call
-from chaos.targets.client_plan import Plan
+from kube_flask.chaos.clients import ledger
+from kube_flask.chaos.clients.generator import Workload
+from kube_flask.chaos.clients.ledger import Kind, Ledger, LedgerReads, Probe
+from kube_flask.chaos.clients.patient import PatientLedger
+from kube_flask.chaos.clients.postgres import NAME, Endpoint, Login
+from kube_flask.chaos.clients.todos import KeyedTodos, TodoForms, TodoReads, Todos
+from kube_flask.chaos.events import Present
+from kube_flask.chaos.observers.recorder import SECRETS
+from kube_flask.chaos.target import TargetError, retry_call
+from kube_flask.chaos.targets.client_plan import Plan
 
 PROBE = "probe"
 POSTS = {"todos": Todos, "todos-form": TodoForms, "todos-keyed": KeyedTodos}

@@ -25,9 +25,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from chaos.deadlines import DEADLINES
-from chaos.target import TargetError, wait_until
-from chaos.targets.client_plan import Plan
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.target import TargetError, wait_until
+from kube_flask.chaos.targets.client_plan import Plan
 
 # Client modules are imported inside the functions: `sync` runs every few seconds next to the clients and must be cheap.
 
@@ -93,13 +93,13 @@ class Work:
 
 
 def _prepare(argument: str) -> None:
-    from chaos.targets.clients import clients_of, prepare
+    from kube_flask.chaos.targets.clients import clients_of, prepare
 
     prepare(clients_of(Plan.from_json(sys.stdin.read())), DEADLINES.served)
 
 
 def _forget(mark: str) -> None:
-    from chaos.targets.clients import clients_of, forget
+    from kube_flask.chaos.targets.clients import clients_of, forget
 
     forget(clients_of(Plan.from_json(sys.stdin.read())), mark, DEADLINES.served)
 
@@ -109,7 +109,7 @@ def _start(argument: str) -> None:
     work = Work(plan.run)
     work.folder.mkdir(parents=True)
     work.write("plan", asdict(plan))
-    record = [sys.executable, "-m", "chaos.targets.clients_in_pod", "record", plan.run]
+    record = [sys.executable, "-m", "kube_flask.chaos.targets.clients_in_pod", "record", plan.run]
     with work.log.open("w") as log:
         # Use a new session, so that the clients survive the end of this `kubectl exec`.
         child = subprocess.Popen(
@@ -133,13 +133,13 @@ def _record(run: str) -> None:
 
 
 def _work(work: Work, plan: Plan) -> None:
-    from chaos.clients.generator import Generator, build_workloads
-    from chaos.clients.postgres import Endpoint, Login
-    from chaos.clients.scheduling import prefer_this_process
-    from chaos.history import History
-    from chaos.observers.sql import Line, node_samples, pool_views
-    from chaos.observers.watch import MachineLoad, Watch
-    from chaos.targets.clients import PORT, clients_of, password
+    from kube_flask.chaos.clients.generator import Generator, build_workloads
+    from kube_flask.chaos.clients.postgres import Endpoint, Login
+    from kube_flask.chaos.clients.scheduling import prefer_this_process
+    from kube_flask.chaos.history import History
+    from kube_flask.chaos.observers.sql import Line, node_samples, pool_views
+    from kube_flask.chaos.observers.watch import MachineLoad, Watch
+    from kube_flask.chaos.targets.clients import PORT, clients_of, password
 
     prefer_this_process()
     clients, login = clients_of(plan), Login("monitor", password("monitor"), "postgres")
@@ -189,8 +189,8 @@ def _stop(run: str) -> None:
 
 
 def _present(run: str) -> None:
-    from chaos.events import dump
-    from chaos.targets.clients import clients_of, present
+    from kube_flask.chaos.events import dump
+    from kube_flask.chaos.targets.clients import clients_of, present
 
     for event in present(clients_of(Work(run).plan), run):
         print(json.dumps(dump(event)))

@@ -25,17 +25,17 @@ from itertools import zip_longest
 import psycopg2
 from psycopg2.extensions import parse_dsn
 
-from chaos.clients import ledger
-from chaos.clients.generator import LocalLoad, Workload, build_workloads
-from chaos.clients.ledger import Ledger, LedgerReads
-from chaos.clients.postgres import Endpoint, Login
-from chaos.deadlines import DEADLINES
-from chaos.events import Present
-from chaos.experiment import Experiment, ExperimentError, FaultStep
-from chaos.history import History
-from chaos.observers.sql import node_samples
-from chaos.observers.watch import MachineLoad
-from chaos.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
+from kube_flask.chaos.clients import ledger
+from kube_flask.chaos.clients.generator import LocalLoad, Workload, build_workloads
+from kube_flask.chaos.clients.ledger import Ledger, LedgerReads
+from kube_flask.chaos.clients.postgres import Endpoint, Login
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Present
+from kube_flask.chaos.experiment import Experiment, ExperimentError, FaultStep
+from kube_flask.chaos.history import History
+from kube_flask.chaos.observers.sql import node_samples
+from kube_flask.chaos.observers.watch import MachineLoad
+from kube_flask.chaos.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
 
 SHAPE = "postgresql://USER:PASSWORD@HOST:PORT/DATABASE, several as HOST:PORT,HOST:PORT"
 PORT = 5432

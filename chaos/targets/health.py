@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from chaos.events import PoolView
-from chaos.target import TargetError
+from kube_flask.chaos.events import PoolView
+from kube_flask.chaos.target import TargetError
 
 APPLICATION = "todo"
 """The demo application, which may not be installed."""

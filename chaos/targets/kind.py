@@ -16,25 +16,28 @@ from functools import partial
 from pathlib import Path
 from typing import Self
 
-from chaos.clients.application import CONNECT
-from chaos.clients.generator import LocalLoad, build_workloads
-from chaos.clients.postgres import Endpoint, Login, parameters
-from chaos.clients.scheduling import at_once
-from chaos.deadlines import DEADLINES
-from chaos.events import PoolView, Present
-from chaos.experiment import Experiment, LoadKind, PgbenchLoad
-from chaos.faults import disks
-from chaos.faults.control import RUN_S, Control, FaultError
-from chaos.faults.heal import heal_all
-from chaos.faults.kind_nodes import DockerNodes
-from chaos.faults.kinds import KINDS, FaultKind
-from chaos.faults.logins import LOGIN_FAULTS, LOGIN_STORM, SLOW_LOGINS, LoginStorm, SlowLogins
-from chaos.faults.name_servers import DNS_FAULTS, NODE_CUT_SPARING_DNS, SparingDns
-from chaos.faults.pages import PAGE_CORRUPTED, PAGE_FAULTS, PageCorrupted
-from chaos.history import History
-from chaos.kube import Kube, KubeError
-from chaos.observers.on_node import Place, in_container
-from chaos.observers.sql import (
+from kube_flask.base.manifests import documents, folder
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import StepFailed
+from kube_flask.chaos.clients.application import CONNECT
+from kube_flask.chaos.clients.generator import LocalLoad, build_workloads
+from kube_flask.chaos.clients.postgres import Endpoint, Login, parameters
+from kube_flask.chaos.clients.scheduling import at_once
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import PoolView, Present
+from kube_flask.chaos.experiment import Experiment, LoadKind, PgbenchLoad
+from kube_flask.chaos.faults import disks
+from kube_flask.chaos.faults.control import RUN_S, Control, FaultError
+from kube_flask.chaos.faults.heal import heal_all
+from kube_flask.chaos.faults.kind_nodes import DockerNodes
+from kube_flask.chaos.faults.kinds import KINDS, FaultKind
+from kube_flask.chaos.faults.logins import LOGIN_FAULTS, LOGIN_STORM, SLOW_LOGINS, LoginStorm, SlowLogins
+from kube_flask.chaos.faults.name_servers import DNS_FAULTS, NODE_CUT_SPARING_DNS, SparingDns
+from kube_flask.chaos.faults.pages import PAGE_CORRUPTED, PAGE_FAULTS, PageCorrupted
+from kube_flask.chaos.history import History
+from kube_flask.chaos.kube import Kube, KubeError
+from kube_flask.chaos.observers.on_node import Place, in_container
+from kube_flask.chaos.observers.sql import (
     POOL_STATUS_QUERY,
     Line,
     QueryFailed,
@@ -42,9 +45,9 @@ from chaos.observers.sql import (
     pool_views,
     query_pool_view,
 )
-from chaos.observers.watch import MachineLoad
-from chaos.settings import locked
-from chaos.target import (
+from kube_flask.chaos.observers.watch import MachineLoad
+from kube_flask.chaos.settings import locked
+from kube_flask.chaos.target import (
     MARK,
     BulkWork,
     Fault,
@@ -55,15 +58,15 @@ from chaos.target import (
     retry_call,
     wait_until,
 )
-from chaos.targets import clients as platform
-from chaos.targets import health, superuser_role
-from chaos.targets.application_pod import APPLICATION as APPLICATION_WORKLOAD
-from chaos.targets.application_pod import ApplicationLoad, ApplicationPod, Services, load_image
-from chaos.targets.clients import ANY_POOL, TODO, Clients, Role
-from chaos.targets.health import APPLICATION, Server
-from chaos.targets.kind_entry import Entry, find_entry
-from chaos.targets.kind_growth import GROWTH, Growth, InstanceScaler
-from chaos.targets.kind_node_ports import (
+from kube_flask.chaos.targets import clients as platform
+from kube_flask.chaos.targets import health, superuser_role
+from kube_flask.chaos.targets.application_pod import APPLICATION as APPLICATION_WORKLOAD
+from kube_flask.chaos.targets.application_pod import ApplicationLoad, ApplicationPod, Services, load_image
+from kube_flask.chaos.targets.clients import ANY_POOL, TODO, Clients, Role
+from kube_flask.chaos.targets.health import APPLICATION, Server
+from kube_flask.chaos.targets.kind_entry import Entry, find_entry
+from kube_flask.chaos.targets.kind_growth import GROWTH, Growth, InstanceScaler
+from kube_flask.chaos.targets.kind_node_ports import (
     MEMBER_PORT,
     PGPOOL_PORT,
     NodePorts,
@@ -71,7 +74,7 @@ from chaos.targets.kind_node_ports import (
     member_port,
     pooled_port,
 )
-from chaos.targets.kubernetes import (
+from kube_flask.chaos.targets.kubernetes import (
     LABELS,
     KubernetesTarget,
     facts_of,
@@ -79,12 +82,9 @@ from chaos.targets.kubernetes import (
     password_of,
     workload_counts,
 )
-from chaos.targets.loads import pgbench_load
-from chaos.targets.loads.bulk import BulkLoad, bulk_load
-from chaos.targets.loads.in_flight import Superuser, under_load
-from cluster.manifests import documents, folder
-from cluster.settings import Settings
-from cluster.shell import StepFailed
+from kube_flask.chaos.targets.loads import pgbench_load
+from kube_flask.chaos.targets.loads.bulk import BulkLoad, bulk_load
+from kube_flask.chaos.targets.loads.in_flight import Superuser, under_load
 
 SYN_TIMEOUT_SYSCTL = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent"
 SYN_TIMEOUT_S = 5
@@ -409,7 +409,7 @@ class KindTarget(KubernetesTarget):
         if self._access is not None:
             return heal_all(self._access.control) + disks.heal_disks(self._access.control)
         # Imported here because only this method needs it.
-        from chaos.mutants.deploy import DeployError, Platform, RestoreError
+        from kube_flask.chaos.mutants.deploy import DeployError, Platform, RestoreError
 
         with _cluster_lock(self._settings), controlled(self._settings) as control:
             left = ["Stopped a leftover pgbench container."] if pgbench_load.stop() else []

@@ -12,9 +12,9 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from chaos.faults.control import RECREATE_HINT, Control
-from chaos.faults.kind_nodes import published_ports
-from chaos.target import TargetError
+from kube_flask.chaos.faults.control import RECREATE_HINT, Control
+from kube_flask.chaos.faults.kind_nodes import published_ports
+from kube_flask.chaos.target import TargetError
 
 TODO_PORT = 30080
 """The demo application's NodePort, which synth sets."""

@@ -9,14 +9,14 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
-from chaos.deadlines import DEADLINES
-from chaos.kube import Kube, KubeError
-from chaos.observers.sql import Line, QueryFailed
-from chaos.target import TargetError, retry_call
-from chaos.targets.health import STATUS
-from cluster.kubectl import Kubectl, KubectlError
-from cluster.settings import Settings
-from cluster.shell import Shell, StepFailed
+from kube_flask.base.kubectl import Kubectl, KubectlError
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.kube import Kube, KubeError
+from kube_flask.chaos.observers.sql import Line, QueryFailed
+from kube_flask.chaos.target import TargetError, retry_call
+from kube_flask.chaos.targets.health import STATUS
 
 GROWTH = {
     "members-added": "scales from three to five instances; the heal scales back",

@@ -9,11 +9,11 @@ from pathlib import Path
 
 from lightkube.codecs import load_all_yaml
 
-from chaos.clients.postgres import Endpoint
-from chaos.kube import COMPONENT, MANAGER, Kube
-from chaos.targets.clients import Addresses
-from chaos.targets.kind_entry import TODO_PORT
-from chaos.targets.kubernetes import LABELS
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.kube import COMPONENT, MANAGER, Kube
+from kube_flask.chaos.targets.clients import Addresses
+from kube_flask.chaos.targets.kind_entry import TODO_PORT
+from kube_flask.chaos.targets.kubernetes import LABELS
 
 PGPOOL_PORT = 30432
 MEMBER_PORT = 30440

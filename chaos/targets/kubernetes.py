@@ -15,18 +15,18 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
-from chaos.clients.postgres import Login
-from chaos.clients.scheduling import at_once
-from chaos.faults.control import Control
-from chaos.faults.kinds import KINDS, TODO_POD_LOST, FaultKind
-from chaos.kube import MANAGER, Kube, KubeError
-from chaos.observers.kubernetes import LOGS_S, Budgets, Decisions
-from chaos.observers.on_node import NodeRecorder, Place
-from chaos.observers.status import StatusObserver
-from chaos.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
-from chaos.targets.clients import HTTP, SUMMARIES, Role
-from chaos.targets.health import APPLICATION, WORKLOADS, Server
-from synth.settings import RELEASE
+from kube_flask.chaos.clients.postgres import Login
+from kube_flask.chaos.clients.scheduling import at_once
+from kube_flask.chaos.faults.control import Control
+from kube_flask.chaos.faults.kinds import KINDS, TODO_POD_LOST, FaultKind
+from kube_flask.chaos.kube import MANAGER, Kube, KubeError
+from kube_flask.chaos.observers.kubernetes import LOGS_S, Budgets, Decisions
+from kube_flask.chaos.observers.on_node import NodeRecorder, Place
+from kube_flask.chaos.observers.status import StatusObserver
+from kube_flask.chaos.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
+from kube_flask.chaos.targets.clients import HTTP, SUMMARIES, Role
+from kube_flask.chaos.targets.health import APPLICATION, WORKLOADS, Server
+from kube_flask.synth.settings import RELEASE
 
 VERSION_LABEL = "app.kubernetes.io/version"
 LABELS = {"app.kubernetes.io/part-of": MANAGER}

@@ -11,9 +11,9 @@ from contextlib import suppress
 
 import psycopg2
 
-from chaos.clients.ledger import run_statement
-from chaos.clients.postgres import Endpoint, Login
-from chaos.target import TargetError
+from kube_flask.chaos.clients.ledger import run_statement
+from kube_flask.chaos.clients.postgres import Endpoint, Login
+from kube_flask.chaos.target import TargetError
 
 __all__ = ["NAME", "admit", "lock_out"]
 

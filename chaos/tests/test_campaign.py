@@ -8,18 +8,18 @@ from typing import cast
 
 import pytest
 
-from chaos.campaign import Campaign, Round, new_history, rounds, table
-from chaos.checkers import judge
 from chaos.checkers.tests.system import good
-from chaos.checkers.verdict import Finding, Verdict
-from chaos.events import Run
-from chaos.experiment import Experiment, FaultStep
-from chaos.history import History, stream
-from chaos.origin import Origin
-from chaos.progress import Progress, RunError
-from chaos.report.results import Series, lines, result_of, series_of
-from chaos.run import described
-from chaos.targets.dsn import DsnTarget
+from kube_flask.chaos.campaign import Campaign, Round, new_history, rounds, table
+from kube_flask.chaos.checkers import judge
+from kube_flask.chaos.checkers.verdict import Finding, Verdict
+from kube_flask.chaos.events import Run
+from kube_flask.chaos.experiment import Experiment, FaultStep
+from kube_flask.chaos.history import History, stream
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.progress import Progress, RunError
+from kube_flask.chaos.report.results import Series, lines, result_of, series_of
+from kube_flask.chaos.run import described
+from kube_flask.chaos.targets.dsn import DsnTarget
 
 RUN = Run("r", "quiet", "dsn", ("one",), 0, "v", "2026-11-24", 0.0)
 GOOD = Verdict(RUN, True, (), (), {"write_gap.ledger": 0.1})
@@ -135,7 +135,7 @@ def recorded(_: object, experiment: Experiment, path: Path, seed: int, progress:
 def test_each_soak_round_has_its_own_history_and_seed(
     target: DsnTarget, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("chaos.campaign.run_experiment", recorded)
+    monkeypatch.setattr("kube_flask.chaos.campaign.run_experiment", recorded)
     with target:
         done = soaked(target, tmp_path)
     assert [one.verdict and one.verdict.passed for one in done] == [True, True]
@@ -149,7 +149,7 @@ def test_invalid_rounds_are_healed_and_end_the_soak(
     target: DsnTarget, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "broken").touch()
-    monkeypatch.setattr("chaos.campaign.MAX_CONSECUTIVE_INVALID", 2)
+    monkeypatch.setattr("kube_flask.chaos.campaign.MAX_CONSECUTIVE_INVALID", 2)
     with target, pytest.raises(RunError, match="2 rounds in a row were invalid, so the soak test stops"):
         soaked(target, tmp_path)
     assert (tmp_path / "healed").read_text().count("healed") == 3

@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from chaos import cli
-from chaos.arguments import ON_ANY_TARGET
-from chaos.events import FaultMark, Run
-from chaos.history import History
-from chaos.settings import Settings
-from chaos.targets.dsn import DsnTarget
-from cluster.settings import Settings as ClusterSettings
+from kube_flask.base.settings import Settings as ClusterSettings
+from kube_flask.chaos import cli
+from kube_flask.chaos.arguments import ON_ANY_TARGET
+from kube_flask.chaos.events import FaultMark, Run
+from kube_flask.chaos.history import History
+from kube_flask.chaos.settings import Settings
+from kube_flask.chaos.targets.dsn import DsnTarget
 
 YAML = """
 name: quick

@@ -2,7 +2,7 @@
 
 import pytest
 
-from chaos.code_hash import code_hash, differences
+from kube_flask.chaos.code_hash import code_hash, differences
 
 CODE = ["Dockerfile", ".dockerignore", "ha/a.py", "app/a.html", "dist/a.yaml"]
 OTHER = ["ha/README.md", "ha/x/tests/a.py", "app/conftest.py", "ha/.a.swp", "docs/a.md", "e2e/a.py"]

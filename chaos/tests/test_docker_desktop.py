@@ -11,20 +11,20 @@ from dataclasses import replace
 import psycopg2
 import pytest
 
-from chaos.clients import scheduling
-from chaos.clients.ledger import run_statement
-from chaos.clients.open_files import allow_many_connections
-from chaos.clients.postgres import CLOSED, Endpoint, open_connection
-from chaos.events import Machine
-from chaos.experiment import PgbenchLoad
-from chaos.faults import disks
-from chaos.faults.control import FaultError, injection_time
 from chaos.faults.tests.fakes import FakeCluster
-from chaos.history import History, read
-from chaos.observers import watch
-from chaos.targets.clients import Clients
-from chaos.targets.kind_node_ports import addresses
-from chaos.targets.loads import pgbench_load
+from kube_flask.chaos.clients import scheduling
+from kube_flask.chaos.clients.ledger import run_statement
+from kube_flask.chaos.clients.open_files import allow_many_connections
+from kube_flask.chaos.clients.postgres import CLOSED, Endpoint, open_connection
+from kube_flask.chaos.events import Machine
+from kube_flask.chaos.experiment import PgbenchLoad
+from kube_flask.chaos.faults import disks
+from kube_flask.chaos.faults.control import FaultError, injection_time
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.observers import watch
+from kube_flask.chaos.targets.clients import Clients
+from kube_flask.chaos.targets.kind_node_ports import addresses
+from kube_flask.chaos.targets.loads import pgbench_load
 
 
 @pytest.fixture(autouse=True)

@@ -5,19 +5,19 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.clients.application import CONNECT
-from chaos.deadlines import DEADLINES
-from chaos.experiment import Experiment, ExperimentError, load, names
-from chaos.faults.logins import LOGIN_FAULTS
-from chaos.faults.name_servers import DNS_FAULTS
-from chaos.faults.pages import PAGE_FAULTS
-from chaos.faults.plan import clash
-from chaos.targets.clients import SUMMARIES
-from chaos.targets.dsn import KIND as COMMAND
-from chaos.targets.dsn import WORKLOADS
-from chaos.targets.health import Server
-from chaos.targets.kind import KindTarget
-from chaos.targets.kubernetes import Snapshot, aim
+from kube_flask.chaos.clients.application import CONNECT
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.experiment import Experiment, ExperimentError, load, names
+from kube_flask.chaos.faults.logins import LOGIN_FAULTS
+from kube_flask.chaos.faults.name_servers import DNS_FAULTS
+from kube_flask.chaos.faults.pages import PAGE_FAULTS
+from kube_flask.chaos.faults.plan import clash
+from kube_flask.chaos.targets.clients import SUMMARIES
+from kube_flask.chaos.targets.dsn import KIND as COMMAND
+from kube_flask.chaos.targets.dsn import WORKLOADS
+from kube_flask.chaos.targets.health import Server
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.chaos.targets.kubernetes import Snapshot, aim
 
 KINDS = KindTarget.kinds
 UNAIMED = {COMMAND, *LOGIN_FAULTS, *PAGE_FAULTS, *DNS_FAULTS}

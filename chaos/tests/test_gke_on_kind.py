@@ -20,14 +20,14 @@ from pathlib import Path
 import pytest
 import yaml
 
-from chaos.events import FaultMark, Operation
-from chaos.experiment import Experiment, FaultStep, load
-from chaos.history import read
-from chaos.targets.gke.gke_target import LEASE_S
 from chaos.targets.gke.tests.test_dry_run import OURS, listed
-from cluster.gke.tests.examples import ROOT, SETTINGS
-from cluster.gke.tests.recorded import ON
-from cluster.settings import Settings, cache_dir
+from kube_flask.base.settings import Settings, cache_dir
+from kube_flask.chaos.events import FaultMark, Operation
+from kube_flask.chaos.experiment import Experiment, FaultStep, load
+from kube_flask.chaos.history import read
+from kube_flask.chaos.targets.gke.gke_target import LEASE_S
+from kube_flask.gke.tests.examples import ROOT, SETTINGS
+from kube_flask.gke.tests.recorded import ON
 
 SHARE = 0.25
 """The fraction of the clients to run, because servers and clients share two cores here."""

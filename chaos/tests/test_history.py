@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.events import Event, FaultMark, Operation
-from chaos.history import History, read, stream
+from kube_flask.chaos.events import Event, FaultMark, Operation
+from kube_flask.chaos.history import History, read, stream
 
 EVENTS: list[Event] = [
     Operation("ledger", "r-0", 1.0, 1.1, 1.2, "ok"),

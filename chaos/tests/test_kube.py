@@ -19,19 +19,10 @@ from lightkube.resources.core_v1 import Node, Pod
 from lightkube.resources.policy_v1 import PodDisruptionBudget
 from msgspec import convert
 
-from chaos.events import Budget
-from chaos.kube import (
-    Kube,
-    KubeError,
-    NodeInfo,
-    PodInfo,
-    _api_errors,
-    budget_of,
-    node_of,
-    pod_of,
-)
-from chaos.targets.kind import controlled
-from cluster.settings import Settings
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.events import Budget
+from kube_flask.chaos.kube import Kube, KubeError, NodeInfo, PodInfo, _api_errors, budget_of, node_of, pod_of
+from kube_flask.chaos.targets.kind import controlled
 
 FOREIGN = "gke_my-shop-1234_us-central1_kube-flask"
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from lightkube.core.resource import Resource
 
-from chaos import kube
+from kube_flask.chaos import kube
 
 # Runs in a fresh process, because msgspec builds a model's type information only once. Without
 # `kube._build_type_info` it ends in a segmentation fault.
@@ -14,7 +14,7 @@ FIRST_DECODES = """
 import gc, json, sys, threading
 from concurrent.futures import ThreadPoolExecutor
 from lightkube.core.decoders import decode_list, decode_object
-from chaos import kube
+from kube_flask.chaos import kube
 
 meta = {"name": "a", "ownerReferences": [{"apiVersion": "v1", "kind": "k", "name": "n", "uid": "u"}]}
 pod = {"metadata": meta, "spec": {"containers": [{"name": "c", "env": [{"name": "x"}]}]}}

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from chaos.origin import Origin, has_commits_since
+from kube_flask.chaos.origin import Origin, has_commits_since
 
 
 def commit(root):

@@ -5,19 +5,10 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from chaos.checkers.verdict import Verdict
-from chaos.events import Decision, Event, Eviction, FaultMark, Health, Operation, Run, Sample
-from chaos.progress import (
-    FOUND,
-    INVALID,
-    PASSED,
-    UNUSABLE,
-    event_log,
-    show,
-    while_healing,
-    worst,
-)
-from cluster.signals import interrupted_by_signals
+from kube_flask.base.signals import interrupted_by_signals
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.events import Decision, Event, Eviction, FaultMark, Health, Operation, Run, Sample
+from kube_flask.chaos.progress import FOUND, INVALID, PASSED, UNUSABLE, event_log, show, while_healing, worst
 from kube_flask.typed import typed
 
 

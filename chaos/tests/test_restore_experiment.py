@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from chaos import restore_experiment
-from chaos.checkers.verdict import RESTORED
 from chaos.conftest import Aim, Postgres
-from chaos.experiment import Experiment, FaultStep, load
-from chaos.restore_experiment import CLOCK, EXPERIMENT, NAME, POINT, RestoredCluster, run_restore
-from chaos.target import RestoreFailed, TargetError
-from cluster.settings import Settings
-from cluster.shell import Shell
-from synth.settings.load import load as synthesised
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos import restore_experiment
+from kube_flask.chaos.checkers.verdict import RESTORED
+from kube_flask.chaos.experiment import Experiment, FaultStep, load
+from kube_flask.chaos.restore_experiment import CLOCK, EXPERIMENT, NAME, POINT, RestoredCluster, run_restore
+from kube_flask.chaos.target import RestoreFailed, TargetError
+from kube_flask.synth.settings.load import load as synthesised
 
 STEP = FaultStep(kind="command", on="endpoint")
 QUICK = Experiment(

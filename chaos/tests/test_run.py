@@ -9,20 +9,20 @@ from typing import cast
 
 import pytest
 
-from chaos import run
-from chaos.checkers.verdict import Verdict
 from chaos.conftest import Aim, Postgres
-from chaos.deadlines import DEADLINES
-from chaos.events import FaultMark, Health, Operation, Present, Run
-from chaos.experiment import Experiment, ExperimentError, FaultStep
-from chaos.history import History, read
-from chaos.observers.status import StatusObserver
-from chaos.observers.watch import Watch
-from chaos.progress import Progress, RunError
-from chaos.run import Faults, recording, run_experiment
-from chaos.target import Fault, Observer, Target, TargetError
-from chaos.targets.dsn import DsnTarget, ShellFault
-from cluster.signals import interrupted_by_signals
+from kube_flask.base.signals import interrupted_by_signals
+from kube_flask.chaos import run
+from kube_flask.chaos.checkers.verdict import Verdict
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import FaultMark, Health, Operation, Present, Run
+from kube_flask.chaos.experiment import Experiment, ExperimentError, FaultStep
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.observers.status import StatusObserver
+from kube_flask.chaos.observers.watch import Watch
+from kube_flask.chaos.progress import Progress, RunError
+from kube_flask.chaos.run import Faults, recording, run_experiment
+from kube_flask.chaos.target import Fault, Observer, Target, TargetError
+from kube_flask.chaos.targets.dsn import DsnTarget, ShellFault
 
 WORKLOADS = {"ledger-read": 5.0, "ledger": 5.0}
 """Low rates, because each operation opens a connection, which is expensive."""
@@ -306,9 +306,9 @@ def test_a_status_that_stays_healthy_while_commits_are_refused_fails_the_run(
         lambda _, members, load: StatusObserver(members, lambda _: lambda _: always_healthy, load),
     )
     for name, seconds in {"NOTICED_S": 0.5, "PAUSE_S": 0.1, "POLL_S": 0.1}.items():
-        monkeypatch.setattr(f"chaos.observers.status.{name}", seconds)
+        monkeypatch.setattr(f"kube_flask.chaos.observers.status.{name}", seconds)
     for name in ("NOTICED_S", "LAG_S"):
-        monkeypatch.setattr(f"chaos.checkers.status.{name}", 0.5)
+        monkeypatch.setattr(f"kube_flask.chaos.checkers.status.{name}", 0.5)
     alter = f"{psql} -c 'SET default_transaction_read_only = off' -c 'ALTER ROLE todo {{}}'"
     target = aim(
         *map(alter.format, ("SET default_transaction_read_only = on", "RESET default_transaction_read_only"))

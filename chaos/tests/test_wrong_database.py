@@ -5,15 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.judge import judge
 from chaos.clients.tests.driving import eventually
 from chaos.conftest import Aim
-from chaos.deadlines import DEADLINES
-from chaos.events import Read
-from chaos.experiment import Experiment
-from chaos.history import stream
-from chaos.mutants.run import failed_checkers
-from chaos.run import recording
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Read
+from kube_flask.chaos.experiment import Experiment
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.mutants.run import failed_checkers
+from kube_flask.chaos.run import recording
 
 EXPERIMENT = Experiment(
     name="wrong-database",

@@ -8,10 +8,10 @@ import subprocess
 
 import pytest
 
-from chaos.cli import _parser as chaos
-from cluster.__main__ import parser as cluster
-from cluster.gke.settings import GkeSettings
-from cluster.gke.tests.examples import ROOT
+from kube_flask.chaos.cli import _parser as chaos
+from kube_flask.cluster_commands import parser as cluster
+from kube_flask.gke.settings import GkeSettings
+from kube_flask.gke.tests.examples import ROOT
 
 DOCS = (ROOT / "docs" / "how-to" / "gke.md").read_text()
 COMMANDS = [shlex.split(line) for line in re.findall(r"^kube-flask ((?!synth).+)$", DOCS, re.MULTILINE)]

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 import requests
 
-from cluster.settings import Settings, for_preset
-from cluster.tests.collecting import collected
 from e2e.support.documented import COMPOSE, DOWN, LOCAL, OWN, PYTHON, ROOT, UP, CommandRunner, blocks
 from e2e.support.single_node import typist
 from ha.tests.local_postgres import free_port
+from kube_flask.base.settings import Settings, for_preset
+from kube_flask.base.tests.collecting import collected
 
 STARTED_S = 120
 PAGE = blocks(LOCAL.read_text())

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from synth.settings import RELEASE
+from kube_flask.synth.settings import RELEASE
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]

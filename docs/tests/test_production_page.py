@@ -6,8 +6,8 @@ import json
 import re
 from pathlib import Path
 
-from cluster.manifests import documents
-from synth.settings.load import load
+from kube_flask.base.manifests import documents
+from kube_flask.synth.settings.load import load
 
 PAGE = (Path(__file__).parents[1] / "how-to" / "production.md").read_text()
 EXAMPLE, IRSA = re.findall(r"^```yaml\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
@@ -15,7 +15,7 @@ EXAMPLE, IRSA = re.findall(r"^```yaml\n(.*?)^```", PAGE, re.MULTILINE | re.DOTAL
 
 def test_the_production_example_renders_with_the_documented_parameters(tmp_path: Path) -> None:
     # Imported here because importing cdk8s starts Node.js, which every test worker would do during collection.
-    from synth.output import write
+    from kube_flask.synth.output import write
 
     (tmp_path / "my.yaml").write_text(EXAMPLE)
     (tmp_path / "irsa.yaml").write_text(IRSA)

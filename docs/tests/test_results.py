@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from chaos.bench import report
-from chaos.code_hash import REGENERATE
-from chaos.experiment import load, names
-from chaos.report import results_page
+from kube_flask.chaos.bench import report
+from kube_flask.chaos.code_hash import REGENERATE
+from kube_flask.chaos.experiment import load, names
+from kube_flask.chaos.report import results_page
 from prove import summary
 from prove.evidence import Recorded
 from prove.plan import Plan

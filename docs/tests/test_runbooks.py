@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from synth import alerts
-from synth.settings.load import load
+from kube_flask.synth import alerts
+from kube_flask.synth.settings.load import load
 
 PAGE = (Path(__file__).parents[2] / alerts.RUNBOOKS).read_text()
 SECTIONS = dict(re.findall(r"^### ([^\n]+)\n\n(.*?)(?=^##|\Z)", PAGE, re.MULTILINE | re.DOTALL))

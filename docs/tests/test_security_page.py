@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from synth.settings.load import load
+from kube_flask.synth.settings.load import load
 from synth.tests.platform import Doc, Platform
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "security.md").read_text()

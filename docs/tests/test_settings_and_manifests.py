@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 import yaml
 
-from cluster.manifests import documents
-from synth.settings import Settings
-from synth.settings.load import load, settings_of
-from synth.settings.quantity import cpu_cores, memory_bytes
+from kube_flask.base.manifests import documents
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.load import load, settings_of
+from kube_flask.synth.settings.quantity import cpu_cores, memory_bytes
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
@@ -60,7 +60,7 @@ def test_every_container_port_is_documented() -> None:
 
 def test_every_required_key_of_the_main_secret_is_documented() -> None:
     # Imported here because importing cdk8s starts Node.js, which every test worker would do during collection.
-    from synth.constructs.secret_job import keys
+    from kube_flask.synth.constructs.secret_job import keys
 
     assert [key for key in keys(Settings()) if f"`{key}`" not in PASSWORDS] == []
 

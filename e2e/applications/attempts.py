@@ -8,8 +8,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import pairwise
 
-from chaos.deadlines import DEADLINES
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["STORED", "Attempt", "Outcome", "Writer"]
 

@@ -8,11 +8,11 @@ from typing import Any
 
 import yaml
 
-from chaos.deadlines import DEADLINES
 from e2e.applications.old_chart import CHART, NAMESPACE, RELEASE, OldChart, merged
 from e2e.support import helm
 from e2e.support.flux import APPLIED, SOURCE_API, Flux
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["HelmRelease"]
 

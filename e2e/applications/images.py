@@ -7,13 +7,13 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from cluster import docker
-from cluster.content import content_key
-from cluster.offline import base, sources, wheels
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.clients.programs import node, run_install_step
 from e2e.support.conda_programs import conda_programs
+from kube_flask.base import docker
+from kube_flask.base.content import content_key
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.offline import base, sources, wheels
 
 __all__ = ["image"]
 

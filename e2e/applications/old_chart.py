@@ -11,15 +11,15 @@ from typing import Any
 
 import yaml
 
-from cluster.images import builder
-from cluster.kind import load_images
-from cluster.shell import Shell
 from e2e.applications.attempts import Writer
 from e2e.applications.images import image
 from e2e.clients.page import sections
 from e2e.support import argo_cd, helm
 from e2e.support.documented import ROOT, CommandRunner
 from e2e.support.other_deployment import OtherDeployment
+from kube_flask.base.shell import Shell
+from kube_flask.images import builder
+from kube_flask.kind import load_images
 
 __all__ = ["CHART", "NAMESPACE", "RELEASE", "OldChart", "merged"]
 

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 import yaml
 
-from chaos.deadlines import DEADLINES
 from e2e.applications.old_chart import CHART, NAMESPACE, RELEASE, OldChart, merged
 from e2e.support import argo_cd
 from e2e.support.argo_cd import Application
 from e2e.support.documented import ROOT
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["ParentChart"]
 

@@ -5,9 +5,9 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from chaos.deadlines import DEADLINES
 from e2e.applications.attempts import Outcome, Writer
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["restart_under"]
 

@@ -7,9 +7,9 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from chaos.deadlines import DEADLINES
 from e2e.bitnami.old_release import SECRET, SERVICE, OldRelease
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["Application", "Attempt"]
 

@@ -8,14 +8,14 @@ from contextlib import ExitStack
 
 import pytest
 
-from cluster.images import builder
-from cluster.settings import Settings
 from e2e.bitnami.migration import KEEP, Migration
 from e2e.bitnami.old_release import Chart, OldRelease
 from e2e.conftest import BUILD
 from e2e.support import helm
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import uninstall
+from kube_flask.base.settings import Settings
+from kube_flask.images import builder
 
 Prepare = Callable[..., Migration]
 

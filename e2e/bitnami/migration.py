@@ -17,7 +17,6 @@ from typing import Any
 import pytest
 import yaml
 
-from cluster.settings import Settings
 from e2e.applications.old_chart import merged
 from e2e.bitnami.application import Application, Attempt
 from e2e.bitnami.old_release import RELEASE, OldRelease
@@ -25,6 +24,7 @@ from e2e.bitnami.watcher import OLD_PGPOOL, Watcher, watching
 from e2e.clients.page import sections
 from e2e.support.documented import TAIL, TIMEOUT_S, CommandRunner
 from e2e.support.other_deployment import OtherDeployment
+from kube_flask.base.settings import Settings
 
 __all__ = ["KEEP", "Migration"]
 

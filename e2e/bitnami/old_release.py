@@ -12,9 +12,9 @@ from typing import Any
 
 import yaml
 
-from chaos.deadlines import DEADLINES
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["INSTANCES", "RELEASE", "SECRET", "SERVICE", "Chart", "OldRelease"]
 

@@ -4,10 +4,10 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from chaos.deadlines import DEADLINES
 from e2e.bitnami.migration import Migration
 from e2e.bitnami.old_release import INSTANCES, SECRET, SERVICE
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["add", "assert_failover_is_on", "delete", "remove", "switch"]
 

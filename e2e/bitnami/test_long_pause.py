@@ -5,12 +5,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.bitnami.conftest import Prepare
 from e2e.bitnami.migration import Migration
 from e2e.bitnami.steps import add
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 

@@ -4,11 +4,11 @@ import time
 
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.bitnami.conftest import Prepare
 from e2e.bitnami.migration import Migration
 from e2e.bitnami.steps import add, assert_failover_is_on, delete, remove, switch
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 

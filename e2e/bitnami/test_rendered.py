@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 import yaml
 
-from cluster.settings import Settings
 from e2e.clients.page import sections
 from e2e.support import helm
 from e2e.support.documented import CommandRunner
+from kube_flask.base.settings import Settings
 
 pytestmark = [pytest.mark.full, pytest.mark.move]
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.bitnami.conftest import Prepare
 from e2e.bitnami.migration import Migration
 from e2e.bitnami.old_release import SECRET, SERVICE
 from e2e.bitnami.steps import add, remove, switch
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.move, pytest.mark.only_on("kind")]
 

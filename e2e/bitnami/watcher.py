@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
 
-from chaos.deadlines import DEADLINES
 from e2e.bitnami.application import Attempt
 from e2e.bitnami.old_release import SERVICE, OldRelease
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["OLD_PGPOOL", "Watcher", "watching"]
 

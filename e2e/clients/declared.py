@@ -17,12 +17,6 @@ from typing import Any
 
 import psycopg2
 
-from chaos.clients.postgres import Endpoint, Login, parameters
-from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.images import builder
-from cluster.kind.apply import APPLY
-from cluster.settings import Settings
 from e2e.conftest import BUILD
 from e2e.support.documented import CommandRunner
 from e2e.support.kubectl import Kubectl
@@ -31,6 +25,12 @@ from e2e.support.other_deployment import wait_deleted
 from e2e.support.platform import CONNECT_S, pgpool_endpoints, primary, psql, wait_healthy
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
+from kube_flask.base import manifests
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint, Login, parameters
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.images import builder
+from kube_flask.kind.apply import APPLY
 
 __all__ = ["DECLARED", "Declared", "applied", "declared", "drop_declared", "names", "namespace"]
 

@@ -9,10 +9,10 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from urllib.parse import quote, urlencode
 
-from chaos.clients.postgres import Endpoint, Login
 from e2e.clients.programs import PROGRAMS
 from e2e.support.writers import EVERY_S, INSERT, Writers
-from synth.client_options import JDBC_OPTIONS, LIBPQ_OPTIONS
+from kube_flask.chaos.clients.postgres import Endpoint, Login
+from kube_flask.synth.client_options import JDBC_OPTIONS, LIBPQ_OPTIONS
 
 __all__ = ["missing", "secret_variables", "start"]
 

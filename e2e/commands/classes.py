@@ -135,7 +135,7 @@ ELSEWHERE = (
         },
     ),
     Elsewhere(
-        "cluster/importer/tests/test_steps.py",
+        "kube_flask/commands/import_/tests/test_steps.py",
         "docs/how-to/bitnami.md",
         {"Import the release": 'PAGE["Import the release"]', "1. Add kube-flask": "PAGE[ADD]"},
     ),

@@ -6,13 +6,13 @@ from contextlib import closing
 
 import pytest
 
-from cluster.settings import Settings
 from e2e.commands.installation import NAMESPACE, SETTLED_S, Installation
 from e2e.commands.judges import Judges, Ledger
 from e2e.commands.user import User
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import uninstall
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
 
 
 @pytest.fixture(autouse=True)

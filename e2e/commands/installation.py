@@ -16,15 +16,15 @@ import psycopg2
 import yaml
 from psycopg2.extensions import connection
 
-from chaos.deadlines import DEADLINES
-from chaos.restore_experiment import CLOCK
-from cluster.images import builder
-from cluster.settings import Settings
 from e2e.support.documented import APPLY_STEPS, ROOT, CommandRunner
 from e2e.support.kubectl import NOT_JOB_PODS, Kubectl
 from e2e.support.manual_session import MY
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.restore_experiment import CLOCK
+from kube_flask.images import builder
 
 __all__ = ["LEDGER", "NAMESPACE", "PORTS", "SETTLED_S", "Installation"]
 

@@ -11,11 +11,11 @@ from typing import Self
 
 import psycopg2
 
-from chaos.deadlines import DEADLINES
 from e2e.commands.installation import LEDGER, PORTS, Installation
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE, Writers, write
 from ha.tests.local_postgres import rows
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = [
     "BACKUPS",

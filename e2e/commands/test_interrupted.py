@@ -6,12 +6,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.commands.ctrl_c import IS_LOADING, IS_STOPPING, confirmed, interrupt, printed, when
 from e2e.commands.installation import LEDGER
 from e2e.commands.judges import EVERYTHING, RESTART
 from e2e.commands.user import PROMPT
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
 

@@ -4,7 +4,6 @@ import time
 
 import pytest
 
-from chaos.deadlines import DEADLINES
 from e2e.commands.ctrl_c import IS_LOADING, confirmed, interrupt, printed, when
 from e2e.commands.judges import EVERYTHING
 from e2e.commands.terminal import CTRL_C
@@ -12,6 +11,7 @@ from e2e.commands.user import PROMPT, Expected
 from e2e.support.upgraded_deployment import NEW, REMOVE_ATTRIBUTE_VERSIONS
 from e2e.support.version_images import load_newest
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.major_upgrade, pytest.mark.only_on("kind")]
 

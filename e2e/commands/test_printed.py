@@ -10,7 +10,6 @@ import psycopg2
 import pytest
 import yaml
 
-from chaos.deadlines import DEADLINES
 from e2e.commands.classes import ORDINARY
 from e2e.commands.installation import NAMESPACE, SETTLED_S
 from e2e.commands.judges import CONFIGURATION, EVERYTHING, FOLDERS, READER_DATA, RESTART
@@ -19,6 +18,7 @@ from e2e.commands.terminal import CTRL_C
 from e2e.commands.user import Expected
 from e2e.support.waiting import eventually
 from ha.tests.local_postgres import free_port, rows
+from kube_flask.chaos.deadlines import DEADLINES
 
 pytestmark = [pytest.mark.full, pytest.mark.commands, pytest.mark.only_on("kind")]
 

@@ -6,19 +6,19 @@ from dataclasses import replace
 from pathlib import Path
 from unittest.mock import patch
 
-from cluster import docker
-from cluster.images import builder, newer_majors, packages
-from cluster.offline import base, sources
-from cluster.settings import Settings, cache_dir
-from cluster.shell import Shell, StepFailed
 from e2e.lifecycle import clock, options
 from e2e.lifecycle.sequences import is_aged
-from synth.settings.versions import MAJORS
+from kube_flask.base import docker
+from kube_flask.base.settings import Settings, cache_dir
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.images import builder, newer_majors, packages
+from kube_flask.offline import base, sources
+from kube_flask.synth.settings.versions import MAJORS
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 PRODUCT = ("ha", "cluster", "synth", "kube_flask")
-INPUTS = ("Dockerfile", "ha/requirements.txt", "cluster/images/major", "e2e/lifecycle/Dockerfile")
+INPUTS = ("Dockerfile", "ha/requirements.txt", "kube_flask/images/major", "e2e/lifecycle/Dockerfile")
 """What the image depends on. The product's sources are mounted, so that a change of them needs no build."""
 ISOLATION = (
     *("--network=none", "--cap-add=SYS_ADMIN", "--cap-add=NET_ADMIN", "--cap-add=SYS_PTRACE"),

@@ -31,7 +31,7 @@ SHORTER: dict[str, dict[str, object]] = {
     "ha.commands.backup_wait": {"POLL_S": 0.5, "PATIENCE_S": 5.0},
     "ha.site.follow": {"LIST_S": 4.0, "STALLED_S": 3.0, "LASTING_S": 5.0, "MAX_PAUSE_S": 4.0},
     "ha.site.state": {"MARKERS_S": 4.0, "HURRY_S": 15.0, "HURRIED_S": 1.0},
-    "cluster.sites.command": {"POLL_S": 1.0, "CHECK_S": 4.0, "WAIT_S": 30.0},
+    "kube_flask.commands.site.command": {"POLL_S": 1.0, "CHECK_S": 4.0, "WAIT_S": 30.0},
     # These two only save CPU time and memory: host names are static, and no volume fills up.
     "ha.net.hosts_file": {"PERIOD_S": 3600.0},
     "ha.postgres.limits.disk_space": {"RESERVE_BYTES": (0, 0)},

@@ -12,14 +12,14 @@ from typing import Any
 
 from rich.console import Console
 
-import cluster.kubectl
-from cluster.settings import Settings
-from cluster.shell import StepFailed
-from cluster.sites import command
+import kube_flask.base.kubectl
 from e2e.lifecycle import namespaces
 from e2e.lifecycle.bucket import ROOT
 from e2e.lifecycle.installation import NAMESPACE, Installation
 from e2e.lifecycle.namespaces import Done
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import StepFailed
+from kube_flask.commands.site import command
 
 
 def run(sites: Sequence[Installation], *words: str, typed: str = "") -> Done:
@@ -27,7 +27,9 @@ def run(sites: Sequence[Installation], *words: str, typed: str = "") -> Done:
 
     def main() -> int:
         stand_in = partial(_run_kubectl, {site.cluster: site for site in sites})
-        cluster.kubectl.subprocess = SimpleNamespace(run=stand_in, TimeoutExpired=subprocess.TimeoutExpired)
+        kube_flask.base.kubectl.subprocess = SimpleNamespace(
+            run=stand_in, TimeoutExpired=subprocess.TimeoutExpired
+        )
         parser = argparse.ArgumentParser()
         command.define(parser)
         where = [f"--namespace={NAMESPACE}", *(f"--context={site.cluster}" for site in sites)]

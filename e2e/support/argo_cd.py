@@ -14,13 +14,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.support import argo_cd_sandbox
 from e2e.support.conda_programs import conda_programs
 from e2e.support.documented import gitops_example
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["GIT", "Application", "State", "argo_cd", "documented_application", "programs", "running"]
 

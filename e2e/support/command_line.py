@@ -5,12 +5,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from chaos.deadlines import DEADLINES
-from cluster.images import builder
-from cluster.manifests import PREFIX
-from cluster.settings import Settings
 from e2e.conftest import ROOT
 from e2e.support.platform import kube_flask_command
+from kube_flask.base.manifests import PREFIX
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.images import builder
 
 GROWN_S = 120
 COMMAND_S = 240

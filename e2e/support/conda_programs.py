@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.offline import conda
-from cluster.settings import Settings
-from cluster.shell import Shell
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.offline import conda
 
 __all__ = ["conda_programs"]
 

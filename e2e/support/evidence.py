@@ -10,8 +10,8 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from cluster.operations.installation import PART_OF
 from e2e.support.kubectl import Kubectl
+from kube_flask.installation.installation import PART_OF
 
 __all__ = ["folder_of", "save_diagnostics"]
 

@@ -12,14 +12,14 @@ from typing import Any
 
 import yaml
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.support import flux_programs
 from e2e.support.argo_cd import GIT, running
 from e2e.support.git_server import REPOSITORY, git_server
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
 from ha.tests.local_postgres import free_port
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["APPLIED", "NAMESPACE", "SOURCE_API", "Flux", "State", "flux"]
 

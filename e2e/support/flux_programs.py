@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.offline import gobuild
-from cluster.settings import Settings
-from cluster.shell import Shell
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.offline import gobuild
 
 __all__ = ["CONTROLLERS", "definitions", "program"]
 
@@ -37,7 +37,11 @@ def program(settings: Settings, name: str) -> Path:
 def definitions(settings: Settings, name: str) -> Path:
     """Return the folder of a controller's module that has its CustomResourceDefinitions. Raises StepFailed."""
     with _go(settings) as shell:
-        go: list[str | Path] = [gobuild.toolchain(shell), "-C", settings.root / "cluster" / "go" / "flux"]
+        go: list[str | Path] = [
+            gobuild.toolchain(shell),
+            "-C",
+            settings.root / "kube_flask" / "offline" / "go" / "flux",
+        ]
         folder = shell.require_output(
             [*go, "list", "-f={{.Dir}}", f"github.com/fluxcd/{name}"], timeout_s=gobuild.FETCH_S
         )

@@ -6,11 +6,11 @@ import subprocess
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
 from e2e.support.conda_programs import conda_programs
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["TIMEOUT_S", "VERSIONS", "Release", "program"]
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from chaos.events import Operation
-from chaos.experiment import SHARE_TESTED, Experiment, load
-from chaos.history import stream
-from chaos.run import Recording
-from chaos.targets.clients import POSTS
 from e2e.conftest import Measured
+from kube_flask.chaos.events import Operation
+from kube_flask.chaos.experiment import SHARE_TESTED, Experiment, load
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.run import Recording
+from kube_flask.chaos.targets.clients import POSTS
 
 __all__ = ["assert_all_served", "with_http_writers"]
 

@@ -14,9 +14,9 @@ from typing import Any
 
 from pytest_kind import KindCluster
 
-from chaos.deadlines import DEADLINES
-from cluster import kubectl
-from cluster.settings import Settings
+from kube_flask.base import kubectl
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["NOT_JOB_PODS", "Kubectl", "Refused", "changed", "since_now"]
 

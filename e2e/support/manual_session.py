@@ -11,7 +11,7 @@ from e2e.clients.page import Block, sections
 from e2e.support.documented import APPLY_STEPS, ROOT, CommandRunner
 from e2e.support.kubectl import changed
 from e2e.support.waiting import eventually
-from synth.settings import Settings
+from kube_flask.synth.settings import Settings
 
 __all__ = ["MY", "Newcomer", "commands"]
 

@@ -14,19 +14,19 @@ from typing import Any
 
 import yaml
 
-from chaos.deadlines import DEADLINES
-from cluster import docker
-from cluster.images import builder
-from cluster.kind import load_images
-from cluster.operations.containers import LOCAL_PSQL
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.clients.declared import typist
 from e2e.clients.page import sections
 from e2e.support.documented import APPLY_STEPS, ROOT
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import SMALL
 from e2e.support.waiting import eventually
+from kube_flask.base import docker
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.images import builder
+from kube_flask.installation.containers import LOCAL_PSQL
+from kube_flask.kind import load_images
 
 __all__ = ["NAMESPACE", "PAGE", "WEB", "Migration"]
 

@@ -2,8 +2,8 @@
 
 import json
 
-from chaos.targets.kubernetes import LABELS
 from e2e.support.kubectl import Kubectl
+from kube_flask.chaos.targets.kubernetes import LABELS
 
 __all__ = [
     "DECLARED_READ_PORT",

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from cluster.settings import Settings
 from e2e.commands.terminal import Terminal
+from kube_flask.base.settings import Settings
 
 __all__ = ["OnCall", "unpacked"]
 

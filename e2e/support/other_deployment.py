@@ -10,13 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.health import STATUS
-from cluster.images import builder
-from cluster.settings import Settings
 from e2e.support.deletions import remove_finalizers
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.health import STATUS
+from kube_flask.images import builder
 
 SMALL = ("--preset=single-node", "--set=todo.enabled=false", "--set=backup.kind=none")
 GUARDS = (
@@ -84,7 +84,9 @@ class OtherDeployment:
 
     def _kube_flask(self, *words: str) -> subprocess.CompletedProcess[str]:
         cluster = f"--kubeconfig={self.settings.kubeconfig}", f"--context={self.settings.context}"
-        return self._run(sys.executable, "-m", "cluster", *words, *cluster, cwd=self.settings.root)
+        return self._run(
+            sys.executable, "-m", "kube_flask.cluster_commands", *words, *cluster, cwd=self.settings.root
+        )
 
     def follow(self, advice: str) -> None:
         """Run the command in the output of `status`, as it is printed."""

@@ -9,12 +9,12 @@ from contextlib import contextmanager
 from ipaddress import ip_network
 from pathlib import Path
 
-from cluster import docker
-from cluster.offline import base, sources
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.conda_programs import conda_programs
 from e2e.support.waiting import eventually
+from kube_flask.base import docker
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.offline import base, sources
 
 __all__ = ["engine", "host_address"]
 

@@ -5,15 +5,15 @@ from functools import partial
 
 import pytest
 
-from chaos.targets.kind import KindTarget
-from cluster import manifests
-from cluster.kind.apply import APPLY
-from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.planned_work import ROLLOUT_S
 from e2e.support.platform import psql, wait_healthy
 from e2e.support.release import manifests_with
 from e2e.support.waiting import eventually
+from kube_flask.base import manifests
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.kind.apply import APPLY
 
 RELOADED_S = 20
 """Timeout for a reload. Agents poll the settings and ALTER SYSTEM values every 5 s; the rest is margin."""

@@ -9,12 +9,12 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from cluster import tools
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.documented import ROOT
 from e2e.support.manual_session import Newcomer
-from synth.settings import RELEASE
+from kube_flask.base import tools
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.synth.settings import RELEASE
 
 __all__ = ["install", "install_release"]
 

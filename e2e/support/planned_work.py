@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from chaos.targets.kind import KindTarget
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
+from kube_flask.chaos.targets.kind import KindTarget
 
 __all__ = ["ROLLOUT_S", "injected", "roll_out"]
 

@@ -15,14 +15,14 @@ from typing import Any
 import psycopg2
 import psycopg2.extensions
 
-from chaos.clients.postgres import Endpoint, parameters
-from chaos.deadlines import DEADLINES
-from chaos.kube import COMPONENT
-from chaos.targets.health import STATUS, Server
-from chaos.targets.kind import KindTarget
-from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.waiting import eventually
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.clients.postgres import Endpoint, parameters
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.kube import COMPONENT
+from kube_flask.chaos.targets.health import STATUS, Server
+from kube_flask.chaos.targets.kind import KindTarget
 
 __all__ = [
     "PID",
@@ -66,7 +66,14 @@ def crashes(kubectl: Kubectl, since: str) -> list[str]:
 def kube_flask_command(settings: Settings, *words: str) -> list[str]:
     """Return a `kube-flask` command line for the cluster and namespace of the settings."""
     cluster = f"--kubeconfig={settings.kubeconfig}", f"--context={settings.context}"
-    return [sys.executable, "-m", "cluster", *words, *cluster, f"--namespace={settings.namespace}"]
+    return [
+        sys.executable,
+        "-m",
+        "kube_flask.cluster_commands",
+        *words,
+        *cluster,
+        f"--namespace={settings.namespace}",
+    ]
 
 
 def pod_uids(target: KindTarget, *workloads: str) -> set[str]:

@@ -14,12 +14,12 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from chaos.deadlines import DEADLINES
-from chaos.faults.control import Control
-from cluster.offline import gobuild
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.kubectl import Kubectl
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.faults.control import Control
+from kube_flask.offline import gobuild
 
 __all__ = ["PROGRAM", "enforced"]
 

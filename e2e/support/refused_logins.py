@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 
-from chaos.kube import Kube, KubeError
-from chaos.observers.kubernetes import STAMPED
+from kube_flask.chaos.kube import Kube, KubeError
+from kube_flask.chaos.observers.kubernetes import STAMPED
 
 __all__ = ["RefusedLogins"]
 

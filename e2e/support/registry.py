@@ -16,11 +16,11 @@ from pathlib import Path
 
 import requests
 
-from cluster import tools
-from cluster.shell import Shell
 from e2e.support.waiting import eventually
 from ha.net import x509
 from ha.tests.local_postgres import free_port
+from kube_flask.base import tools
+from kube_flask.base.shell import Shell
 
 __all__ = ["PASSWORD", "USER", "Registry", "pulled_by", "running", "running_with_tls"]
 

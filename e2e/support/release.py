@@ -10,18 +10,18 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from chaos.deadlines import DEADLINES
-from cluster import manifests
-from cluster.content import Stamp, content_key
-from cluster.images import builder, publish
-from cluster.kind import load_images
-from cluster.offline import sources
-from cluster.settings import Settings
-from cluster.shell import Shell, StepFailed
 from e2e.support.kubectl import NOT_JOB_PODS
 from e2e.support.waiting import eventually
-from synth.settings.presets import PRESETS
-from synth.settings.versions import DEFAULT
+from kube_flask.base import manifests
+from kube_flask.base.content import Stamp, content_key
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.images import builder, publish
+from kube_flask.kind import load_images
+from kube_flask.offline import sources
+from kube_flask.synth.settings.presets import PRESETS
+from kube_flask.synth.settings.versions import DEFAULT
 
 __all__ = [
     "AS_IN_PRODUCTION",

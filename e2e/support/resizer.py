@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from chaos.kube import COMPONENT
-from cluster.volumes import Claim, claim_of
 from e2e.support.kubectl import Kubectl
+from kube_flask.base.volumes import Claim, claim_of
+from kube_flask.chaos.kube import COMPONENT
 
 POSTGRES = f"--selector={COMPONENT}=postgres"
 

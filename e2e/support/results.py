@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from chaos.files import write_atomically
-from chaos.origin import Origin, is_modified
-from chaos.report.results import number
 from e2e.support.documented import ROOT
-from synth.settings import RELEASE
+from kube_flask.chaos.files import write_atomically
+from kube_flask.chaos.origin import Origin, is_modified
+from kube_flask.chaos.report.results import number
+from kube_flask.synth.settings import RELEASE
 
 __all__ = ["Recorder", "ResultsError", "Row", "add", "kept", "merged", "origin_keys", "release_of", "save"]
 

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from cluster import docker
-from cluster.images import packages
-from cluster.offline import base, sources, wheels
-from cluster.settings import Settings
-from cluster.shell import Shell
+from kube_flask.base import docker
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.images import packages
+from kube_flask.offline import base, sources, wheels
 
 
 @contextmanager

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from chaos.deadlines import DEADLINES
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.conda_programs import conda_programs
 from e2e.support.waiting import eventually
 from ha.net import x509
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["Bucket", "seaweedfs"]
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from cluster.images import builder
-from cluster.kind import kind_cluster
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.clients.page import sections
 from e2e.support.documented import DOWN, LOCAL, UP, CommandRunner, blocks
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.images import builder
+from kube_flask.kind import kind_cluster
 
 __all__ = ["as_documented", "typist"]
 

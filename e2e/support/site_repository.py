@@ -5,8 +5,8 @@ from dataclasses import dataclass
 
 import yaml
 
-from chaos.deadlines import DEADLINES
 from e2e.support.other_deployment import OtherDeployment
+from kube_flask.chaos.deadlines import DEADLINES
 
 PASSPHRASE = "create", "secret", "generic", "kube-flask-backup", "--from-literal=password=of-both-sites"
 ALLOWED, REQUESTS = "/tmp/allowed", "/tmp/requests"

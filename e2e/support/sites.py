@@ -15,19 +15,19 @@ from typing import Any, Self
 import psycopg2
 from psycopg2.extensions import connection
 
-from chaos.checkers import acknowledged
-from chaos.checkers.history_index import HistoryIndex
-from chaos.checkers.sites import acknowledged_by_former_site
-from chaos.deadlines import DEADLINES
-from chaos.events import Operation, Present, Run
-from cluster.settings import Settings
 from e2e.support.kubectl import Kubectl
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.site_repository import PASSPHRASE, SiteRepository
 from e2e.support.upgraded_deployment import COMMAND_S, DATABASE, Done, UpgradedDeployment
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE, Writers, write
-from synth.client_options import LIBPQ_OPTIONS
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.checkers import acknowledged
+from kube_flask.chaos.checkers.history_index import HistoryIndex
+from kube_flask.chaos.checkers.sites import acknowledged_by_former_site
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Operation, Present, Run
+from kube_flask.synth.client_options import LIBPQ_OPTIONS
 
 INSTANCES = [f"postgres-{ordinal}" for ordinal in range(3)]
 REPOSITORY = "site-repository"

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.conftest import LOGS
 from e2e.support.evidence import save_diagnostics
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import wait_healthy
 from e2e.support.waiting import eventually
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 __all__ = ["FOLDER", "fill", "free_mb", "free_space", "small_volume"]
 

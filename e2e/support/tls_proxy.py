@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from chaos.clients.postgres import Endpoint
 from ha.databases.scram import SSL_REQUEST
+from kube_flask.chaos.clients.postgres import Endpoint
 
 __all__ = ["tls_proxy", "tls_socket", "unverified_tls"]
 

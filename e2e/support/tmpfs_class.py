@@ -10,10 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 
-from chaos.deadlines import DEADLINES
-from cluster.volumes import claim_of, number
 from e2e.support.kubectl import Kubectl
 from e2e.support.resizer import patch
+from kube_flask.base.volumes import claim_of, number
+from kube_flask.chaos.deadlines import DEADLINES
 
 __all__ = ["TmpfsClass", "tmpfs_class"]
 

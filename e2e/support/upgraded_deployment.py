@@ -14,14 +14,14 @@ from typing import Any, Self
 import psycopg2
 from psycopg2.extensions import connection
 
-from chaos.deadlines import DEADLINES
-from cluster.operations.containers import LOCAL_PSQL
 from e2e.support.deletions import remove_finalizers
 from e2e.support.other_deployment import OtherDeployment
 from e2e.support.waiting import eventually
 from e2e.support.writers import TABLE, Writers, write
 from ha.tests.local_postgres import rows
-from synth.settings.versions import MAJORS
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.installation.containers import LOCAL_PSQL
+from kube_flask.synth.settings.versions import MAJORS
 
 OLD, NEW = min(MAJORS), max(MAJORS)
 DATABASE = "shop"

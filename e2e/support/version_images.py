@@ -4,12 +4,12 @@ import os
 from dataclasses import replace
 from unittest.mock import patch
 
-from cluster.images import builder, newer_majors
-from cluster.kind import load_images
-from cluster.offline import sources
-from cluster.settings import Settings
-from cluster.shell import Shell
-from synth.settings.versions import MAJORS
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
+from kube_flask.images import builder, newer_majors
+from kube_flask.kind import load_images
+from kube_flask.offline import sources
+from kube_flask.synth.settings.versions import MAJORS
 
 __all__ = ["REPOSITORY", "load_newest", "load_version_images", "version_tag"]
 

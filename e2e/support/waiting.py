@@ -8,7 +8,7 @@ from collections.abc import Callable
 import psycopg2
 import requests
 
-from cluster.waiting import WaitTimeout, wait_for
+from kube_flask.base.waiting import WaitTimeout, wait_for
 
 POLL_S = 0.5
 TRANSIENT_ERRORS = (

@@ -16,11 +16,11 @@ from typing import Any
 import psycopg2
 from psycopg2.extensions import connection
 
-from chaos.clients.postgres import Endpoint
-from chaos.deadlines import DEADLINES
-from chaos.targets.kind import KindTarget
 from e2e.support.platform import log_in, primary, query, wait_healthy
 from e2e.support.waiting import eventually
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.targets.kind import KindTarget
 
 __all__ = ["EVERY_S", "INSERT", "Attempt", "Writers", "p95", "write"]
 

@@ -23,7 +23,7 @@ from ha.quorum.record import Epoch
 from ha.tests.certificates import install
 from ha.tests.local_postgres import START_S, Postgres, local_postgres, rows
 from ha.tests.waiting import until
-from synth.settings.load import load
+from kube_flask.synth.settings.load import load
 
 SETS = (
     *("postgres.resources.cpu=12", "postgres.resources.memory=6Gi", "storage.size=200Gi", "databases.shop="),
@@ -62,7 +62,7 @@ class Instance:
         self._adapt_files()
 
     def _admission(self, *sets: str) -> Admission:
-        from synth.constructs.agent_config import data
+        from kube_flask.synth.constructs.agent_config import data
 
         files = data(load(sets=[*SETS, *sets], say=lambda _: None))
         settings = replace(

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from cluster.shell import Shell, StepFailed
 from e2e.support.release import COMMIT, git
 from ha.tests import formats
+from kube_flask.base.shell import Shell, StepFailed
 
 TODAY = Path(__file__).parents[2]
 

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-import cluster.__main__ as cluster_command
-import synth.__main__ as synth_command
+import kube_flask.cluster_commands as cluster_command
+import kube_flask.synth.__main__ as synth_command
 from kube_flask.__main__ import main
-from synth.constructs.chart_settings import settings_for_chart
-from synth.settings import RELEASE, published_images
-from synth.settings.load import load
-from synth.toolchain import prepare
+from kube_flask.synth.constructs.chart_settings import settings_for_chart
+from kube_flask.synth.settings import RELEASE, published_images
+from kube_flask.synth.settings.load import load
+from kube_flask.synth.toolchain import prepare
 
 ROOT = Path(__file__).parents[2]
 MY = Path("my.yaml")

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.__main__ import parser
-from cluster.gke.tests.recorded import parts
+from kube_flask.cluster_commands import parser
+from kube_flask.gke.tests.recorded import parts
 
 pytestmark = pytest.mark.install
 
@@ -30,7 +30,7 @@ NO_COMMANDS = "yaml", "text"
 TIMEOUT_S = 300
 
 CLONE = "git clone ADDRESS-OF-THIS-REPOSITORY kube-flask", "cd kube-flask"
-MAKE = {"make up": "-m cluster up", "make test": "-m pytest e2e"}
+MAKE = {"make up": "-m kube_flask.cluster_commands up", "make test": "-m pytest e2e"}
 """Each make command, and a part of what its dry run must print."""
 CDK8S = "cdk8s synth && kubectl apply -f dist"
 PIPX, INIT = "pipx install --python python3.15 git+https://ADDRESS-OF-THIS-REPOSITORY", "kube-flask init"

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import yaml
 
-from cluster.settings import Settings, cache_dir
 from e2e.support.conda_programs import conda_programs
+from kube_flask.base.settings import Settings, cache_dir
 
 FOLDER = Path(__file__).parents[2] / ".github" / "workflows"
 WORKFLOWS: dict[str, Any] = {path.name: yaml.safe_load(path.read_text()) for path in FOLDER.glob("*.yml")}

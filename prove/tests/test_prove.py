@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import pytest
 
 from chaos.bench.tests.made import SETUP, runs
-from chaos.cli import _parser
-from chaos.mutants.run import MutantResult
-from chaos.origin import Origin
-from chaos.progress import SILENT
 from chaos.report.tests.results import LOST, result
 from e2e.support.results import add
+from kube_flask.chaos.cli import _parser
+from kube_flask.chaos.mutants.run import MutantResult
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.progress import SILENT
 from prove import runner, summary
 from prove.__main__ import _conclude, work
 from prove.evidence import Evidence, Recorded, Run, _judged

@@ -4,8 +4,8 @@ from functools import reduce
 
 import pytest
 
-from chaos.mutants.run import MutantResult, recorded, write
 from e2e.support.results import kept, merged, save
+from kube_flask.chaos.mutants.run import MutantResult, recorded, write
 from prove.__main__ import drop_removed_tests
 from prove.evidence import TESTS
 

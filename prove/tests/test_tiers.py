@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.tests.collecting import every_test
 from e2e.test_experiments import IN_CI
+from kube_flask.base.tests.collecting import every_test
 
 ROOT = Path(__file__).parents[2]
 CONFIG = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]

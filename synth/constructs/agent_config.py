@@ -6,14 +6,22 @@ import json
 from dataclasses import asdict
 from typing import Any
 
-from synth.constructs import backup_config
-from synth.constructs.pod import HOSTS
-from synth.constructs.role_secrets import databases_json
-from synth.constructs.volume_growth import growth_file
-from synth.settings import Resources, Settings, derive, derived_parameters, parameters, pg_hba, versions
-from synth.settings.ports import AGENT_PORT, PCP_PORT, POOLED_PORT, PORT, READ_PORT
-from synth.settings.quantity import cpu_cores, memory_mb
-from synth.settings.timing import Timing
+from kube_flask.synth.constructs import backup_config
+from kube_flask.synth.constructs.pod import HOSTS
+from kube_flask.synth.constructs.role_secrets import databases_json
+from kube_flask.synth.constructs.volume_growth import growth_file
+from kube_flask.synth.settings import (
+    Resources,
+    Settings,
+    derive,
+    derived_parameters,
+    parameters,
+    pg_hba,
+    versions,
+)
+from kube_flask.synth.settings.ports import AGENT_PORT, PCP_PORT, POOLED_PORT, PORT, READ_PORT
+from kube_flask.synth.settings.quantity import cpu_cores, memory_mb
+from kube_flask.synth.settings.timing import Timing
 
 __all__ = ["CONFIG_MAP", "data", "ha_json", "read_at_start", "sizing_json"]
 

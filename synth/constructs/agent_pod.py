@@ -8,14 +8,28 @@ from typing import Any
 
 from cdk8s_plus_33 import k8s
 
-from synth.constructs import agent_config
-from synth.constructs.metadata import pod_metadata
-from synth.constructs.pod import CONFIG_DIR, HOSTS, POD_NAME, SECRETS_DIR, container_resources, pod_spec
-from synth.constructs.probes import agent_probes
-from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.tls_volume import tls_mounts, tls_volumes
-from synth.constructs.volumes import TMP_SIZE, config_volume, empty_dir, mount, secret_volume, tmp_volume
-from synth.settings import Pods, Resources, Settings
+from kube_flask.synth.constructs import agent_config
+from kube_flask.synth.constructs.metadata import pod_metadata
+from kube_flask.synth.constructs.pod import (
+    CONFIG_DIR,
+    HOSTS,
+    POD_NAME,
+    SECRETS_DIR,
+    container_resources,
+    pod_spec,
+)
+from kube_flask.synth.constructs.probes import agent_probes
+from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from kube_flask.synth.constructs.tls_volume import tls_mounts, tls_volumes
+from kube_flask.synth.constructs.volumes import (
+    TMP_SIZE,
+    config_volume,
+    empty_dir,
+    mount,
+    secret_volume,
+    tmp_volume,
+)
+from kube_flask.synth.settings import Pods, Resources, Settings
 
 __all__ = ["agent_pod", "writable_hosts_file"]
 

@@ -13,8 +13,8 @@ from typing import Any
 import jsii
 from cdk8s_plus_33 import k8s
 
-from synth.settings.patches import DELETE
-from synth.settings.value_types import SettingsError, require
+from kube_flask.synth.settings.patches import DELETE
+from kube_flask.synth.settings.value_types import SettingsError, require
 
 __all__ = ["as_props", "check_fields", "check_required"]
 

@@ -7,9 +7,9 @@ from typing import Any
 
 from cdk8s_plus_33 import k8s
 
-from synth.constructs.volumes import mount
-from synth.settings import Settings
-from synth.settings.backup import amazon_region
+from kube_flask.synth.constructs.volumes import mount
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.backup import amazon_region
 
 __all__ = ["NAME", "PORT", "backup_mounts", "backup_volumes", "ha_json_section", "keys", "secret_name"]
 

@@ -10,19 +10,19 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs import agent_config
-from synth.constructs.backup_config import NAME, PORT, backup_mounts, backup_volumes
-from synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
-from synth.constructs.pod import CONFIG_DIR, POD_NAME, container_resources, pod_spec
-from synth.constructs.rbac import add_role
-from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.stateful_set import add_stateful_set, volume_claim_template
-from synth.constructs.tls_volume import tls_mounts, tls_volumes
-from synth.constructs.values import named_port
-from synth.constructs.volume_growth import claim_rule
-from synth.constructs.volumes import config_volume, empty_dir, mount, tmp_volume
-from synth.settings import Settings
-from synth.settings.backup import SIZE_FOLLOWS
+from kube_flask.synth.constructs import agent_config
+from kube_flask.synth.constructs.backup_config import NAME, PORT, backup_mounts, backup_volumes
+from kube_flask.synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
+from kube_flask.synth.constructs.pod import CONFIG_DIR, POD_NAME, container_resources, pod_spec
+from kube_flask.synth.constructs.rbac import add_role
+from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from kube_flask.synth.constructs.stateful_set import add_stateful_set, volume_claim_template
+from kube_flask.synth.constructs.tls_volume import tls_mounts, tls_volumes
+from kube_flask.synth.constructs.values import named_port
+from kube_flask.synth.constructs.volume_growth import claim_rule
+from kube_flask.synth.constructs.volumes import config_volume, empty_dir, mount, tmp_volume
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.backup import SIZE_FOLLOWS
 
 __all__ = ["add_backup_repository"]
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.expected_objects import issued_secrets
-from synth.constructs.job import add_job
-from synth.constructs.metadata import object_metadata, pod_metadata
-from synth.constructs.pod import container_resources, pod_spec
-from synth.constructs.rbac import add_role
-from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.volumes import mount, tmp_volume
-from synth.settings import Settings
+from kube_flask.synth.constructs.expected_objects import issued_secrets
+from kube_flask.synth.constructs.job import add_job
+from kube_flask.synth.constructs.metadata import object_metadata, pod_metadata
+from kube_flask.synth.constructs.pod import container_resources, pod_spec
+from kube_flask.synth.constructs.rbac import add_role
+from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from kube_flask.synth.constructs.volumes import mount, tmp_volume
+from kube_flask.synth.settings import Settings
 
 __all__ = ["add_certificates", "names"]
 

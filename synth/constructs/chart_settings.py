@@ -6,11 +6,14 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from synth.settings import Settings
-from synth.settings.files import read
-from synth.settings.load import UsageError
-from synth.settings.published_images import from_mapping_with_published_images, load_with_published_images
-from synth.settings.typed_dicts import SettingsDict
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.files import read
+from kube_flask.synth.settings.load import UsageError
+from kube_flask.synth.settings.published_images import (
+    from_mapping_with_published_images,
+    load_with_published_images,
+)
+from kube_flask.synth.settings.typed_dicts import SettingsDict
 
 __all__ = ["SettingsSource", "settings_for_chart"]
 

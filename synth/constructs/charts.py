@@ -6,9 +6,9 @@ from pathlib import Path
 
 from cdk8s import App, Chart, Yaml
 
-from synth.constructs import postgres_cluster, todo_app
-from synth.constructs.parts import AddPart
-from synth.settings import Settings
+from kube_flask.synth.constructs import postgres_cluster, todo_app
+from kube_flask.synth.constructs.parts import AddPart
+from kube_flask.synth.settings import Settings
 
 __all__ = ["CHARTS", "build"]
 

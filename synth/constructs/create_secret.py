@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 if __package__:
-    from synth.constructs import unbound_claims, used_secrets
+    from kube_flask.synth.constructs import unbound_claims, used_secrets
 else:
     import unbound_claims  # type: ignore[import-not-found, no-redef]
     import used_secrets  # type: ignore[import-not-found, no-redef]

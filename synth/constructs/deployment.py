@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cdk8s_plus_33 import k8s
 
-from synth.settings import Settings
+from kube_flask.synth.settings import Settings
 
 __all__ = ["ROLLING_UPDATE", "progress_deadline_s"]
 

@@ -1,7 +1,7 @@
 """The lists of objects whose deletion the status commands report, derived from the manifests.
 
 Both are files of the agents' ConfigMap. `kube-flask status` checks every object of inventory.json with the user's
-rights (cluster/operations/inventory.py). `ha status` checks objects.json, which has what clients and a failover need,
+rights (inventory.py). `ha status` checks objects.json, which has what clients and a failover need,
 with the agents' rights (ha/commands/missing_objects.py). No manifest contains a Secret, so objects.json lists those
 that the manifests refer to, and both commands check them.
 """
@@ -15,8 +15,8 @@ from typing import Any
 from cdk8s import ApiObject, JsonPatch
 from cdk8s_plus_33 import k8s
 
-from synth.constructs import backup_config, role_secrets
-from synth.settings import Settings
+from kube_flask.synth.constructs import backup_config, role_secrets
+from kube_flask.synth.settings import Settings
 
 __all__ = ["expected_objects_file", "expected_objects_rules", "issued_secrets", "record_objects"]
 

@@ -12,16 +12,16 @@ from urllib.parse import urlencode
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs import rotation_keys
-from synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
-from synth.constructs.pod import CONFIG_DIR, SECRETS_DIR, container_resources, pod_spec
-from synth.constructs.role_secrets import secret_name
-from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.tls_volume import tls_mounts, tls_query, tls_volumes
-from synth.constructs.volumes import config_volume, mount, secret_volume
-from synth.settings import Settings
-from synth.settings.monitoring import EXPORTER
-from synth.settings.ports import PORT
+from kube_flask.synth.constructs import rotation_keys
+from kube_flask.synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
+from kube_flask.synth.constructs.pod import CONFIG_DIR, SECRETS_DIR, container_resources, pod_spec
+from kube_flask.synth.constructs.role_secrets import secret_name
+from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from kube_flask.synth.constructs.tls_volume import tls_mounts, tls_query, tls_volumes
+from kube_flask.synth.constructs.volumes import config_volume, mount, secret_volume
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.monitoring import EXPORTER
+from kube_flask.synth.settings.ports import PORT
 
 __all__ = ["METRICS_PORT", "add_exporter"]
 

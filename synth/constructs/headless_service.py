@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.metadata import object_metadata, selector_labels
-from synth.constructs.values import named_port
-from synth.settings import Settings
+from kube_flask.synth.constructs.metadata import object_metadata, selector_labels
+from kube_flask.synth.constructs.values import named_port
+from kube_flask.synth.settings import Settings
 
 __all__ = ["add_headless_service"]
 

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.metadata import object_metadata, pod_metadata
-from synth.settings import Pods, Settings
+from kube_flask.synth.constructs.metadata import object_metadata, pod_metadata
+from kube_flask.synth.settings import Pods, Settings
 
 __all__ = ["add_job"]
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 from cdk8s_plus_33 import k8s
 
-from synth.settings import RELEASE, Pods, Settings
-from synth.settings.mesh import OPT_OUT_ANNOTATIONS, opt_out_labels
+from kube_flask.synth.settings import RELEASE, Pods, Settings
+from kube_flask.synth.settings.mesh import OPT_OUT_ANNOTATIONS, opt_out_labels
 
 __all__ = [
     "DEFAULT_CONTAINER",

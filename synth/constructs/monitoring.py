@@ -10,11 +10,11 @@ from cdk8s import ApiObject, ApiObjectMetadata, JsonPatch
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth import alerts, dashboard
-from synth.constructs.metadata import object_metadata
-from synth.dashboard_panels import thresholds
-from synth.settings import Settings
-from synth.settings.monitoring import NAME_LABEL
+from kube_flask.synth import alerts, dashboard
+from kube_flask.synth.constructs.metadata import object_metadata
+from kube_flask.synth.dashboard_panels import thresholds
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.monitoring import NAME_LABEL
 
 __all__ = ["add_monitoring", "pod_monitor"]
 

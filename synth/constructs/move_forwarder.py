@@ -9,15 +9,15 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
-from synth.constructs.metadata import object_metadata, pod_annotations, pod_labels
-from synth.constructs.pod import container_resources, pod_spec
-from synth.constructs.pooler_services import READ_WRITE_SERVICE
-from synth.constructs.scheduling import NODE
-from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.values import int_or_string
-from synth.settings import Settings
-from synth.settings.ports import PORT, RELAY_PORT
+from kube_flask.synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
+from kube_flask.synth.constructs.metadata import object_metadata, pod_annotations, pod_labels
+from kube_flask.synth.constructs.pod import container_resources, pod_spec
+from kube_flask.synth.constructs.pooler_services import READ_WRITE_SERVICE
+from kube_flask.synth.constructs.scheduling import NODE
+from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from kube_flask.synth.constructs.values import int_or_string
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.ports import PORT, RELAY_PORT
 
 __all__ = ["NAME", "add_move_forwarder", "forwarder_selector", "may_have_forwarders"]
 

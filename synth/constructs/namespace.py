@@ -5,20 +5,20 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.admission.immutable_settings import add_immutable_settings_policies
-from synth.constructs.admission.namespace_deletion import (
+from kube_flask.synth.constructs.admission.immutable_settings import add_immutable_settings_policies
+from kube_flask.synth.constructs.admission.namespace_deletion import (
     add_namespace_deletion_policy,
     prune_protection_annotations,
 )
-from synth.constructs.admission.one_platform import add_one_platform_policy
-from synth.constructs.admission.primary_last import add_primary_last_policy
-from synth.constructs.admission.rollout import add_rollout_policy
-from synth.constructs.admission.secret_copies import add_secret_copies_policy
-from synth.constructs.admission.unreachable_pods import add_unreachable_pods_policies
-from synth.constructs.admission.volume_growth import add_volume_growth_policies
-from synth.constructs.metadata import namespace_labels, platform_annotation
-from synth.constructs.restore_test import add_priority_class
-from synth.settings import Settings
+from kube_flask.synth.constructs.admission.one_platform import add_one_platform_policy
+from kube_flask.synth.constructs.admission.primary_last import add_primary_last_policy
+from kube_flask.synth.constructs.admission.rollout import add_rollout_policy
+from kube_flask.synth.constructs.admission.secret_copies import add_secret_copies_policy
+from kube_flask.synth.constructs.admission.unreachable_pods import add_unreachable_pods_policies
+from kube_flask.synth.constructs.admission.volume_growth import add_volume_growth_policies
+from kube_flask.synth.constructs.metadata import namespace_labels, platform_annotation
+from kube_flask.synth.constructs.restore_test import add_priority_class
+from kube_flask.synth.settings import Settings
 
 __all__ = ["add_namespace", "add_policies_without_namespace"]
 

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs import (
+from kube_flask.synth.constructs import (
     backup_config,
     certificates,
     exporter,
@@ -25,12 +25,12 @@ from synth.constructs import (
     secret_job,
     todo,
 )
-from synth.constructs.metadata import object_metadata
-from synth.constructs.values import int_or_string
-from synth.settings import Settings
-from synth.settings.monitoring import EXPORTER
-from synth.settings.network import is_range
-from synth.settings.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT, RELAY_PORT
+from kube_flask.synth.constructs.metadata import object_metadata
+from kube_flask.synth.constructs.values import int_or_string
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.monitoring import EXPORTER
+from kube_flask.synth.settings.network import is_range
+from kube_flask.synth.settings.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT, RELAY_PORT
 
 __all__ = ["add_network_policies"]
 

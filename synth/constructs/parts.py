@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from cdk8s import ApiObject, Chart, JsonPatch
 from constructs import Construct
 
-from synth.constructs.api_objects import api_objects_below
-from synth.constructs.expected_objects import record_objects
-from synth.constructs.patches import apply_patches
-from synth.settings import Settings, SettingsError
-from synth.settings.sources import UsageError
+from kube_flask.synth.constructs.api_objects import api_objects_below
+from kube_flask.synth.constructs.expected_objects import record_objects
+from kube_flask.synth.constructs.patches import apply_patches
+from kube_flask.synth.settings import Settings, SettingsError
+from kube_flask.synth.settings.sources import UsageError
 
 __all__ = ["AddPart", "PartsConstruct", "as_usage_error", "fit_to_chart"]
 

@@ -8,11 +8,11 @@ from typing import Any
 from cdk8s import ApiObject, JsonPatch
 from constructs import Construct
 
-from synth.constructs.api_objects import api_objects_below
-from synth.constructs.api_schema import as_props, check_fields, check_required
-from synth.settings import Settings
-from synth.settings.patch_rules import patched
-from synth.settings.patches import ALL
+from kube_flask.synth.constructs.api_objects import api_objects_below
+from kube_flask.synth.constructs.api_schema import as_props, check_fields, check_required
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.patch_rules import patched
+from kube_flask.synth.settings.patches import ALL
 
 __all__ = ["apply_patches", "patch_keys"]
 

@@ -5,26 +5,26 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs import rotation_keys, todo
-from synth.constructs.agent_pod import agent_pod
-from synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
-from synth.constructs.headless_service import add_headless_service
-from synth.constructs.metadata import object_metadata, selector, selector_labels
-from synth.constructs.move_forwarder import add_move_forwarder, may_have_forwarders
-from synth.constructs.parts import as_usage_error
-from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
-from synth.constructs.pooler_services import (
+from kube_flask.synth.constructs import rotation_keys, todo
+from kube_flask.synth.constructs.agent_pod import agent_pod
+from kube_flask.synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
+from kube_flask.synth.constructs.headless_service import add_headless_service
+from kube_flask.synth.constructs.metadata import object_metadata, selector, selector_labels
+from kube_flask.synth.constructs.move_forwarder import add_move_forwarder, may_have_forwarders
+from kube_flask.synth.constructs.parts import as_usage_error
+from kube_flask.synth.constructs.pod_disruption_budget import add_pod_disruption_budget
+from kube_flask.synth.constructs.pooler_services import (
     HEADLESS_SERVICE,
     READ_ONLY_SERVICE,
     READ_WRITE_SERVICE,
     check_extra_service,
     fixed_addresses,
 )
-from synth.constructs.rbac import add_agent_service_account
-from synth.constructs.scheduling import anti_affinity, beside, node_spread, zone_spread
-from synth.constructs.values import named_port
-from synth.settings import Settings
-from synth.settings.ports import POOL_PORTS, PORT, RELAY_PORT
+from kube_flask.synth.constructs.rbac import add_agent_service_account
+from kube_flask.synth.constructs.scheduling import anti_affinity, beside, node_spread, zone_spread
+from kube_flask.synth.constructs.values import named_port
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.ports import POOL_PORTS, PORT, RELAY_PORT
 
 __all__ = ["READ_ONLY_SERVICE", "SECRET_KEYS", "add_pgpool"]
 

@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from cdk8s_plus_33 import k8s
 
-from synth.constructs.security_context import pod_security_context
-from synth.constructs.values import quantity
-from synth.settings import Pods, Resources, Settings, Toleration
+from kube_flask.synth.constructs.security_context import pod_security_context
+from kube_flask.synth.constructs.values import quantity
+from kube_flask.synth.settings import Pods, Resources, Settings, Toleration
 
 __all__ = [
     "CONFIG_DIR",

@@ -5,9 +5,9 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.metadata import object_metadata, selector
-from synth.constructs.values import int_or_string
-from synth.settings import Settings
+from kube_flask.synth.constructs.metadata import object_metadata, selector
+from kube_flask.synth.constructs.values import int_or_string
+from kube_flask.synth.settings import Settings
 
 __all__ = ["add_pod_disruption_budget"]
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from synth.settings import Settings
-from synth.settings.move import OWN_SERVICES
-from synth.settings.value_types import require
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.move import OWN_SERVICES
+from kube_flask.synth.settings.value_types import require
 
 __all__ = [
     "HEADLESS_SERVICE",

@@ -5,25 +5,25 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs import agent_config, rotation_keys, todo
-from synth.constructs.admission.immutable_settings import storage_annotations, with_policy_metadata
-from synth.constructs.agent_pod import agent_pod
-from synth.constructs.backup_config import backup_mounts, backup_volumes
-from synth.constructs.backup_repository import add_backup_repository
-from synth.constructs.expected_objects import expected_objects_file
-from synth.constructs.exporter import add_exporter
-from synth.constructs.headless_service import add_headless_service
-from synth.constructs.metadata import object_metadata, selector
-from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
-from synth.constructs.rbac import add_agent_service_account
-from synth.constructs.restore_test import add_restore_test
-from synth.constructs.scheduling import anti_affinity, zone_spread
-from synth.constructs.stateful_set import add_stateful_set, volume_claim_template
-from synth.constructs.volumes import INSTANCE_TMP_SIZE, mount
-from synth.settings import Pods, Resources, Settings
-from synth.settings.ports import PORTS
-from synth.settings.prune_protection import APPLIED_FIRST, confirmed_pruning
-from synth.settings.quantity import memory_mb
+from kube_flask.synth.constructs import agent_config, rotation_keys, todo
+from kube_flask.synth.constructs.admission.immutable_settings import storage_annotations, with_policy_metadata
+from kube_flask.synth.constructs.agent_pod import agent_pod
+from kube_flask.synth.constructs.backup_config import backup_mounts, backup_volumes
+from kube_flask.synth.constructs.backup_repository import add_backup_repository
+from kube_flask.synth.constructs.expected_objects import expected_objects_file
+from kube_flask.synth.constructs.exporter import add_exporter
+from kube_flask.synth.constructs.headless_service import add_headless_service
+from kube_flask.synth.constructs.metadata import object_metadata, selector
+from kube_flask.synth.constructs.pod_disruption_budget import add_pod_disruption_budget
+from kube_flask.synth.constructs.rbac import add_agent_service_account
+from kube_flask.synth.constructs.restore_test import add_restore_test
+from kube_flask.synth.constructs.scheduling import anti_affinity, zone_spread
+from kube_flask.synth.constructs.stateful_set import add_stateful_set, volume_claim_template
+from kube_flask.synth.constructs.volumes import INSTANCE_TMP_SIZE, mount
+from kube_flask.synth.settings import Pods, Resources, Settings
+from kube_flask.synth.settings.ports import PORTS
+from kube_flask.synth.settings.prune_protection import APPLIED_FIRST, confirmed_pruning
+from kube_flask.synth.settings.quantity import memory_mb
 
 __all__ = ["SECRET_KEYS", "add_postgres"]
 

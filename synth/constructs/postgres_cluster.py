@@ -10,30 +10,30 @@ from cdk8s import App, Chart
 from cdk8s_plus_33 import ISecret, Secret
 from constructs import Construct
 
-from synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS
-from synth.constructs import role_secrets
-from synth.constructs.chart_settings import SettingsSource, settings_for_chart
-from synth.constructs.metadata import selector_labels
-from synth.constructs.monitoring import add_monitoring
-from synth.constructs.namespace import add_namespace
-from synth.constructs.network_policies import CLIENT, add_network_policies
-from synth.constructs.parts import AddPart, PartsConstruct, as_usage_error
-from synth.constructs.patches import patch_keys
-from synth.constructs.pgpool import READ_ONLY_SERVICE, add_pgpool
-from synth.constructs.pooler_services import host_aliases
-from synth.constructs.postgres import add_postgres
-from synth.constructs.scheduling import NODE
-from synth.constructs.secret_copies import add_secret_copies
-from synth.constructs.secret_job import add_secret_job
-from synth.constructs.shared_namespace import share_namespace
-from synth.constructs.todo import add_todo
-from synth.object_size import check_objects
-from synth.settings import Settings
-from synth.settings.load import UsageError
-from synth.settings.patch_rules import require_matched
-from synth.settings.ports import POOLED_PORT, PORT
-from synth.settings.sources import to_stderr
-from synth.unusable import refuse_unusable
+from kube_flask.synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS
+from kube_flask.synth.constructs import role_secrets
+from kube_flask.synth.constructs.chart_settings import SettingsSource, settings_for_chart
+from kube_flask.synth.constructs.metadata import selector_labels
+from kube_flask.synth.constructs.monitoring import add_monitoring
+from kube_flask.synth.constructs.namespace import add_namespace
+from kube_flask.synth.constructs.network_policies import CLIENT, add_network_policies
+from kube_flask.synth.constructs.parts import AddPart, PartsConstruct, as_usage_error
+from kube_flask.synth.constructs.patches import patch_keys
+from kube_flask.synth.constructs.pgpool import READ_ONLY_SERVICE, add_pgpool
+from kube_flask.synth.constructs.pooler_services import host_aliases
+from kube_flask.synth.constructs.postgres import add_postgres
+from kube_flask.synth.constructs.scheduling import NODE
+from kube_flask.synth.constructs.secret_copies import add_secret_copies
+from kube_flask.synth.constructs.secret_job import add_secret_job
+from kube_flask.synth.constructs.shared_namespace import share_namespace
+from kube_flask.synth.constructs.todo import add_todo
+from kube_flask.synth.object_size import check_objects
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.load import UsageError
+from kube_flask.synth.settings.patch_rules import require_matched
+from kube_flask.synth.settings.ports import POOLED_PORT, PORT
+from kube_flask.synth.settings.sources import to_stderr
+from kube_flask.synth.unusable import refuse_unusable
 
 __all__ = ["PARTS", "PostgresCluster"]
 

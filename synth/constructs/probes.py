@@ -6,7 +6,7 @@ from typing import Any
 
 from cdk8s_plus_33 import k8s
 
-from synth.constructs.values import named_port
+from kube_flask.synth.constructs.values import named_port
 
 __all__ = ["agent_probes", "http_probe"]
 

@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs import agent_config
-from synth.constructs.expected_objects import expected_objects_rules
-from synth.constructs.metadata import object_metadata
-from synth.constructs.role_secrets import secret_name, secrets
-from synth.constructs.volume_growth import claim_rule
-from synth.settings import Settings
+from kube_flask.synth.constructs import agent_config
+from kube_flask.synth.constructs.expected_objects import expected_objects_rules
+from kube_flask.synth.constructs.metadata import object_metadata
+from kube_flask.synth.constructs.role_secrets import secret_name, secrets
+from kube_flask.synth.constructs.volume_growth import claim_rule
+from kube_flask.synth.settings import Settings
 
 __all__ = ["INSTANCES", "RBAC", "add_agent_service_account", "add_bound_role", "add_role"]
 

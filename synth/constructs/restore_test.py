@@ -9,16 +9,16 @@ from cdk8s import ApiObject, JsonPatch
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs import agent_config
-from synth.constructs.admission.policy import cluster_metadata
-from synth.constructs.backup_config import backup_mounts, backup_volumes
-from synth.constructs.metadata import object_metadata, pod_metadata
-from synth.constructs.pod import CONFIG_DIR, POD_NAME, SECRETS_DIR, container_resources, pod_spec
-from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.stateful_set import volume_claim_spec
-from synth.constructs.tls_volume import tls_mounts, tls_volumes
-from synth.constructs.values import quantity
-from synth.constructs.volumes import (
+from kube_flask.synth.constructs import agent_config
+from kube_flask.synth.constructs.admission.policy import cluster_metadata
+from kube_flask.synth.constructs.backup_config import backup_mounts, backup_volumes
+from kube_flask.synth.constructs.metadata import object_metadata, pod_metadata
+from kube_flask.synth.constructs.pod import CONFIG_DIR, POD_NAME, SECRETS_DIR, container_resources, pod_spec
+from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from kube_flask.synth.constructs.stateful_set import volume_claim_spec
+from kube_flask.synth.constructs.tls_volume import tls_mounts, tls_volumes
+from kube_flask.synth.constructs.values import quantity
+from kube_flask.synth.constructs.volumes import (
     INSTANCE_TMP_SIZE,
     config_volume,
     empty_dir,
@@ -26,8 +26,8 @@ from synth.constructs.volumes import (
     secret_volume,
     tmp_volume,
 )
-from synth.settings import Settings
-from synth.settings.quantity import cpu_cores, memory_bytes
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.quantity import cpu_cores, memory_bytes
 
 __all__ = ["add_priority_class", "add_restore_test"]
 

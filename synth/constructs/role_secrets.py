@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import Any
 from urllib.parse import urlencode
 
-from synth.client_options import CONNECT_TIMEOUT_S, JDBC_OPTIONS, LIBPQ_OPTIONS, TLS_KEYS
-from synth.constructs.pooler_services import (
+from kube_flask.synth.client_options import CONNECT_TIMEOUT_S, JDBC_OPTIONS, LIBPQ_OPTIONS, TLS_KEYS
+from kube_flask.synth.constructs.pooler_services import (
     HEADLESS_SERVICE,
     READ_ONLY_SERVICE,
     READ_WRITE_SERVICE,
     fixed_addresses,
 )
-from synth.settings import Settings
-from synth.settings.databases import Login, PasswordSource
-from synth.settings.ports import POOLED_PORT, PORT
-from synth.settings.sources import UsageError
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.databases import Login, PasswordSource
+from kube_flask.synth.settings.ports import POOLED_PORT, PORT
+from kube_flask.synth.settings.sources import UsageError
 
 __all__ = [
     "check_extra_keys",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from cdk8s_plus_33 import k8s
 
-from synth.constructs.metadata import selector
-from synth.settings import Settings
+from kube_flask.synth.constructs.metadata import selector
+from kube_flask.synth.settings import Settings
 
 __all__ = ["NODE", "anti_affinity", "beside", "node_spread", "zone_spread"]
 

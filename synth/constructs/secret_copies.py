@@ -11,12 +11,17 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.metadata import recommended_labels
-from synth.constructs.rbac import RBAC, add_bound_role
-from synth.constructs.role_secrets import other_namespaces, password_source, second_name, secret_name
-from synth.settings import Settings
-from synth.settings.databases import Login
-from synth.settings.sources import UsageError, to_stderr
+from kube_flask.synth.constructs.metadata import recommended_labels
+from kube_flask.synth.constructs.rbac import RBAC, add_bound_role
+from kube_flask.synth.constructs.role_secrets import (
+    other_namespaces,
+    password_source,
+    second_name,
+    secret_name,
+)
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.databases import Login
+from kube_flask.synth.settings.sources import UsageError, to_stderr
 
 __all__ = ["add_secret_copies", "secret_copy_warnings"]
 

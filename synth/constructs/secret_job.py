@@ -12,16 +12,16 @@ from typing import Any
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs import backup_config, pgpool, postgres, todo
-from synth.constructs.certificates import add_certificates
-from synth.constructs.job import add_job
-from synth.constructs.metadata import object_metadata
-from synth.constructs.pod import CONFIG_DIR, container_resources, pod_spec
-from synth.constructs.rbac import add_role
-from synth.constructs.role_secrets import check_extra_keys, first_host, identities, key_templates
-from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.volumes import config_volume, mount, tmp_volume
-from synth.settings import Settings
+from kube_flask.synth.constructs import backup_config, pgpool, postgres, todo
+from kube_flask.synth.constructs.certificates import add_certificates
+from kube_flask.synth.constructs.job import add_job
+from kube_flask.synth.constructs.metadata import object_metadata
+from kube_flask.synth.constructs.pod import CONFIG_DIR, container_resources, pod_spec
+from kube_flask.synth.constructs.rbac import add_role
+from kube_flask.synth.constructs.role_secrets import check_extra_keys, first_host, identities, key_templates
+from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from kube_flask.synth.constructs.volumes import config_volume, mount, tmp_volume
+from kube_flask.synth.settings import Settings
 
 __all__ = ["add_secret_job", "keys"]
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from cdk8s_plus_33 import k8s
 
-from synth.settings.patch_rules import UID
+from kube_flask.synth.settings.patch_rules import UID
 
 __all__ = ["CONTAINER_SECURITY_CONTEXT", "UID", "pod_security_context"]
 

@@ -5,10 +5,16 @@ from __future__ import annotations
 from cdk8s import ApiObject, ApiObjectMetadata, Chart
 from constructs import Construct
 
-from synth.constructs.api_objects import api_objects_below
-from synth.constructs.parts import fit_to_chart
-from synth.settings.prune_protection import NO_PRUNING, SYNC_OPTIONS, harmful, is_protected, protected
-from synth.settings.sources import to_stderr
+from kube_flask.synth.constructs.api_objects import api_objects_below
+from kube_flask.synth.constructs.parts import fit_to_chart
+from kube_flask.synth.settings.prune_protection import (
+    NO_PRUNING,
+    SYNC_OPTIONS,
+    harmful,
+    is_protected,
+    protected,
+)
+from kube_flask.synth.settings.sources import to_stderr
 
 __all__ = ["share_namespace"]
 

@@ -6,7 +6,7 @@ from cdk8s import ApiObject, ApiObjectMetadata, JsonPatch
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.values import quantity
+from kube_flask.synth.constructs.values import quantity
 
 __all__ = ["CLAIM_DEFAULTS", "add_stateful_set", "volume_claim_spec", "volume_claim_template"]
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from cdk8s_plus_33 import k8s
 
-from synth.constructs.pod import TLS_DIR
-from synth.constructs.volumes import mount
-from synth.settings import Settings
+from kube_flask.synth.constructs.pod import TLS_DIR
+from kube_flask.synth.constructs.volumes import mount
+from kube_flask.synth.settings import Settings
 
 __all__ = ["ONLY_SCRAM", "tls_mounts", "tls_query", "tls_volumes"]
 

@@ -7,22 +7,22 @@ from typing import Any
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs import rotation_keys
-from synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
-from synth.constructs.job import add_job
-from synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
-from synth.constructs.pod import SECRETS_DIR, container_resources, pod_spec
-from synth.constructs.pod_disruption_budget import add_pod_disruption_budget
-from synth.constructs.pooler_services import host_aliases
-from synth.constructs.probes import http_probe
-from synth.constructs.role_secrets import first_host
-from synth.constructs.scheduling import anti_affinity, zone_spread
-from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.tls_volume import ONLY_SCRAM, tls_mounts, tls_query, tls_volumes
-from synth.constructs.values import named_port
-from synth.constructs.volumes import mount, secret_volume, tmp_volume
-from synth.settings import Settings
-from synth.settings.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT
+from kube_flask.synth.constructs import rotation_keys
+from kube_flask.synth.constructs.deployment import ROLLING_UPDATE, progress_deadline_s
+from kube_flask.synth.constructs.job import add_job
+from kube_flask.synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
+from kube_flask.synth.constructs.pod import SECRETS_DIR, container_resources, pod_spec
+from kube_flask.synth.constructs.pod_disruption_budget import add_pod_disruption_budget
+from kube_flask.synth.constructs.pooler_services import host_aliases
+from kube_flask.synth.constructs.probes import http_probe
+from kube_flask.synth.constructs.role_secrets import first_host
+from kube_flask.synth.constructs.scheduling import anti_affinity, zone_spread
+from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from kube_flask.synth.constructs.tls_volume import ONLY_SCRAM, tls_mounts, tls_query, tls_volumes
+from kube_flask.synth.constructs.values import named_port
+from kube_flask.synth.constructs.volumes import mount, secret_volume, tmp_volume
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.ports import AGENT_PORT, POOLED_PORT, PORT, READ_PORT
 
 __all__ = ["MIGRATION", "add_migration", "add_todo", "keys"]
 

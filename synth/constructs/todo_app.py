@@ -5,12 +5,12 @@ from __future__ import annotations
 from cdk8s import Chart
 from constructs import Construct
 
-from synth.constructs.chart_settings import SettingsSource, settings_for_chart
-from synth.constructs.expected_objects import record_objects
-from synth.constructs.parts import AddPart, PartsConstruct
-from synth.constructs.postgres_cluster import PostgresCluster
-from synth.constructs.todo import NAME, add_migration, add_todo
-from synth.settings.load import UsageError
+from kube_flask.synth.constructs.chart_settings import SettingsSource, settings_for_chart
+from kube_flask.synth.constructs.expected_objects import record_objects
+from kube_flask.synth.constructs.parts import AddPart, PartsConstruct
+from kube_flask.synth.constructs.postgres_cluster import PostgresCluster
+from kube_flask.synth.constructs.todo import NAME, add_migration, add_todo
+from kube_flask.synth.settings.load import UsageError
 
 __all__ = ["PARTS", "TodoApp"]
 

@@ -9,8 +9,8 @@ import json
 
 from cdk8s_plus_33 import k8s
 
-from synth.settings import Settings, derived_parameters
-from synth.settings.quantity import memory_bytes
+from kube_flask.synth.settings import Settings, derived_parameters
+from kube_flask.synth.settings.quantity import memory_bytes
 
 __all__ = ["claim_rule", "growth_file"]
 

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from cdk8s_plus_33 import k8s
 
-from synth.constructs.values import quantity
-from synth.settings import Settings
+from kube_flask.synth.constructs.values import quantity
+from kube_flask.synth.settings import Settings
 
 __all__ = [
     "INSTANCE_TMP_SIZE",

@@ -10,22 +10,22 @@ from cdk8s import App, Chart, Yaml
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.charts import build
-from synth.constructs.metadata import object_metadata, pod_metadata
-from synth.constructs.namespace import add_policies_without_namespace
-from synth.constructs.network_policies import CLIENT
-from synth.constructs.parts import AddPart
-from synth.constructs.patches import apply_patches
-from synth.constructs.pod import TLS_DIR, container_resources, pod_spec
-from synth.constructs.postgres_cluster import PARTS, PostgresCluster
-from synth.constructs.rbac import add_role
-from synth.constructs.role_secrets import first_host
-from synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
-from synth.constructs.tls_volume import ONLY_SCRAM, tls_mounts, tls_query, tls_volumes
-from synth.helm import refused_pods
-from synth.object_size import LOADER
-from synth.settings import Settings
-from synth.settings.ports import PORT
+from kube_flask.synth.constructs.charts import build
+from kube_flask.synth.constructs.metadata import object_metadata, pod_metadata
+from kube_flask.synth.constructs.namespace import add_policies_without_namespace
+from kube_flask.synth.constructs.network_policies import CLIENT
+from kube_flask.synth.constructs.parts import AddPart
+from kube_flask.synth.constructs.patches import apply_patches
+from kube_flask.synth.constructs.pod import TLS_DIR, container_resources, pod_spec
+from kube_flask.synth.constructs.postgres_cluster import PARTS, PostgresCluster
+from kube_flask.synth.constructs.rbac import add_role
+from kube_flask.synth.constructs.role_secrets import first_host
+from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
+from kube_flask.synth.constructs.tls_volume import ONLY_SCRAM, tls_mounts, tls_query, tls_volumes
+from kube_flask.synth.helm import refused_pods
+from kube_flask.synth.object_size import LOADER
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.ports import PORT
 
 __all__ = ["build_objects"]
 

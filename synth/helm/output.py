@@ -11,14 +11,14 @@ from typing import Any
 
 import yaml
 
-from synth import dashboard, toolchain
-from synth.object_size import LOADER, check_sizes
-from synth.settings import RELEASE, Images, Settings, Tags
-from synth.settings.images import REGISTRY
-from synth.settings.kubernetes_versions import OLDEST
-from synth.settings.ports import PORT
-from synth.settings.sources import UsageError, to_stderr
-from synth.unusable import refuse_unusable
+from kube_flask.synth import dashboard, toolchain
+from kube_flask.synth.object_size import LOADER, check_sizes
+from kube_flask.synth.settings import RELEASE, Images, Settings, Tags
+from kube_flask.synth.settings.images import REGISTRY
+from kube_flask.synth.settings.kubernetes_versions import OLDEST
+from kube_flask.synth.settings.ports import PORT
+from kube_flask.synth.settings.sources import UsageError, to_stderr
+from kube_flask.synth.unusable import refuse_unusable
 
 __all__ = ["NAMESPACE", "default_folder", "write_chart"]
 
@@ -67,7 +67,7 @@ def _as_usage_error(out: Path) -> Iterator[None]:
 def _files(settings: Settings) -> dict[str, bytes]:
     toolchain.prepare()
     # Importing cdk8s starts the Node.js that `prepare` has selected.
-    from synth.helm.objects import build_objects
+    from kube_flask.synth.helm.objects import build_objects
 
     with tempfile.TemporaryDirectory(prefix="kube-flask-synth-") as staging:
         build_objects(settings, Path(staging))
@@ -98,7 +98,7 @@ def _metadata(settings: Settings) -> dict[str, str]:
 
 def _index(settings: Settings, manifests: Mapping[str, bytes]) -> dict[str, Any]:
     """Return what the templates need to know about the manifests."""
-    from synth.constructs.role_secrets import first_host, other_namespaces
+    from kube_flask.synth.constructs.role_secrets import first_host, other_namespaces
 
     objects = [one for text in manifests.values() for one in yaml.load_all(text, LOADER)]
     return {

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 
-from synth.settings.sources import InvalidSetting, SourcedValue, UsageError
+from kube_flask.synth.settings.sources import InvalidSetting, SourcedValue, UsageError
 
 __all__ = ["MAX_ERRORS", "SeveralErrors", "combined", "errors_of"]
 

@@ -11,8 +11,8 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator
 
-from synth.settings.quantity import memory_bytes
-from synth.settings.value_types import (
+from kube_flask.synth.settings.quantity import memory_bytes
+from kube_flask.synth.settings.value_types import (
     Annotation,
     IntRange,
     LabelName,

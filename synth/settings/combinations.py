@@ -6,9 +6,9 @@ import difflib
 import zoneinfo
 from collections.abc import Iterator, Mapping
 
-from synth.settings import Images, Settings
-from synth.settings.sources import PRESET, SourcedValue
-from synth.settings.value_types import require
+from kube_flask.synth.settings import Images, Settings
+from kube_flask.synth.settings.sources import PRESET, SourcedValue
+from kube_flask.synth.settings.value_types import require
 
 __all__ = ["check_demo_login", "ineffective", "without_unusable_preset_values"]
 

@@ -7,8 +7,8 @@ import copy
 import json
 from itertools import islice
 
-from synth.constructs.role_secrets import databases_json
-from synth.settings import Settings, SettingsError
+from kube_flask.synth.constructs.role_secrets import databases_json
+from kube_flask.synth.settings import Settings, SettingsError
 
 __all__ = ["MAX_CONFIG_MAP_BYTES", "check_config_size"]
 

@@ -10,10 +10,19 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from synth.settings.extensions import extension_error
-from synth.settings.input_limits import MAX_NAMESPACES
-from synth.settings.value_types import DNS_NAME, Flag, IntRange, SettingsError, Text, group, label, require
-from synth.settings.versions import DEFAULT
+from kube_flask.synth.settings.extensions import extension_error
+from kube_flask.synth.settings.input_limits import MAX_NAMESPACES
+from kube_flask.synth.settings.value_types import (
+    DNS_NAME,
+    Flag,
+    IntRange,
+    SettingsError,
+    Text,
+    group,
+    label,
+    require,
+)
+from kube_flask.synth.settings.versions import DEFAULT
 
 __all__ = [
     "PREDEFINED",

@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from synth.settings.sources import to_stderr
+from kube_flask.synth.settings.sources import to_stderr
 
 __all__ = ["MY_YAML", "has_my_yaml", "settings_files"]
 

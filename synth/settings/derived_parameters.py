@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from synth.settings import Resources, Settings, parameters, sizing
-from synth.settings.quantity import cpu_cores, memory_mb
+from kube_flask.synth.settings import Resources, Settings, parameters, sizing
+from kube_flask.synth.settings.quantity import cpu_cores, memory_mb
 
 __all__ = ["of_pod", "of_volume", "query_limits", "usual_wal_mb"]
 

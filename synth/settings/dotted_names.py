@@ -8,10 +8,10 @@ from dataclasses import is_dataclass
 from functools import cache
 from typing import Any
 
-from synth.settings import Settings
-from synth.settings.hints import why_unknown
-from synth.settings.sources import UsageError
-from synth.settings.value_types import MEANING
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.hints import why_unknown
+from kube_flask.synth.settings.sources import UsageError
+from kube_flask.synth.settings.value_types import MEANING
 
 __all__ = ["is_map_or_entry", "is_mapping", "is_opaque", "meaning", "path_of", "settings_of", "type_of"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 from collections.abc import Collection, Mapping
 
-from synth.settings.versions import DEFAULT, MAJORS, in_image, package_for
+from kube_flask.synth.settings.versions import DEFAULT, MAJORS, in_image, package_for
 
 __all__ = ["BUNDLED", "PACKAGES", "extension_error", "preload_error"]
 

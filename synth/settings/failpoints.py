@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import fields
 from typing import Annotated
 
-from synth.settings.value_types import Flag, IntRange, group, require
+from kube_flask.synth.settings.value_types import Flag, IntRange, group, require
 
 __all__ = ["Failpoints"]
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from synth.settings.input_limits import (
+from kube_flask.synth.settings.input_limits import (
     MAX_BYTES,
     MAX_DEPTH,
     MAX_VALUES,
@@ -20,7 +20,7 @@ from synth.settings.input_limits import (
     TOO_MANY,
     within_limits,
 )
-from synth.settings.sources import UsageError
+from kube_flask.synth.settings.sources import UsageError
 
 __all__ = ["LimitedLoader", "parse_yaml", "read", "read_text", "without_spelling"]
 

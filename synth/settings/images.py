@@ -6,13 +6,8 @@ import re
 from dataclasses import field
 from typing import Annotated, ClassVar, Literal
 
-from synth.settings.value_types import (
-    Text,
-    group,
-    name,
-    require,
-)
-from synth.settings.versions import tag_suffix
+from kube_flask.synth.settings.value_types import Text, group, name, require
+from kube_flask.synth.settings.versions import tag_suffix
 
 __all__ = ["RELEASE", "Images", "Tags", "is_for_other_major"]
 

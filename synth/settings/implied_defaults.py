@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from synth.settings import Settings
-from synth.settings.quantity import MEMORY, memory_bytes, memory_mb
-from synth.settings.sources import OTHER_NAMESPACE, PRESET, PROFILE, SourcedValue
-from synth.settings.timing import PROFILES
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.quantity import MEMORY, memory_bytes, memory_mb
+from kube_flask.synth.settings.sources import OTHER_NAMESPACE, PRESET, PROFILE, SourcedValue
+from kube_flask.synth.settings.timing import PROFILES
 
 __all__ = ["with_implied_defaults"]
 

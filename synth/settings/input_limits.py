@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from synth.settings.sources import UsageError
+from kube_flask.synth.settings.sources import UsageError
 
 __all__ = [
     "MAX_BYTES",

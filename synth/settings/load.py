@@ -13,11 +13,15 @@ from typing import Any
 
 import yaml
 
-from synth.settings import Pgpool, Settings, SettingsError, derive
-from synth.settings.all_errors import MAX_ERRORS, combined, errors_of
-from synth.settings.combinations import check_demo_login, ineffective, without_unusable_preset_values
-from synth.settings.config_size import check_config_size
-from synth.settings.dotted_names import (
+from kube_flask.synth.settings import Pgpool, Settings, SettingsError, derive
+from kube_flask.synth.settings.all_errors import MAX_ERRORS, combined, errors_of
+from kube_flask.synth.settings.combinations import (
+    check_demo_login,
+    ineffective,
+    without_unusable_preset_values,
+)
+from kube_flask.synth.settings.config_size import check_config_size
+from kube_flask.synth.settings.dotted_names import (
     is_map_or_entry,
     is_mapping,
     is_opaque,
@@ -26,12 +30,12 @@ from synth.settings.dotted_names import (
     settings_of,
     type_of,
 )
-from synth.settings.files import parse_yaml, read, without_spelling
-from synth.settings.hints import why_foreign
-from synth.settings.implied_defaults import with_implied_defaults
-from synth.settings.input_limits import within_limits
-from synth.settings.presets import PRESETS
-from synth.settings.sources import (
+from kube_flask.synth.settings.files import parse_yaml, read, without_spelling
+from kube_flask.synth.settings.hints import why_foreign
+from kube_flask.synth.settings.implied_defaults import with_implied_defaults
+from kube_flask.synth.settings.input_limits import within_limits
+from kube_flask.synth.settings.presets import PRESETS
+from kube_flask.synth.settings.sources import (
     MEMORY_LIMIT,
     OTHER_NAMESPACE,
     PRESET,
@@ -41,14 +45,14 @@ from synth.settings.sources import (
     UsageError,
     to_stderr,
 )
-from synth.settings.timing import MIN_MONITOR_INTERVAL_S
-from synth.settings.unused_backup_settings import without_unused_backup_settings
-from synth.settings.warnings.access import access_notes
-from synth.settings.warnings.architecture import architecture_notes
-from synth.settings.warnings.backup import backup_notes
-from synth.settings.warnings.exposure import exposure_notes
-from synth.settings.warnings.patches import patch_notes
-from synth.settings.warnings.sizing import sizing_notes
+from kube_flask.synth.settings.timing import MIN_MONITOR_INTERVAL_S
+from kube_flask.synth.settings.unused_backup_settings import without_unused_backup_settings
+from kube_flask.synth.settings.warnings.access import access_notes
+from kube_flask.synth.settings.warnings.architecture import architecture_notes
+from kube_flask.synth.settings.warnings.backup import backup_notes
+from kube_flask.synth.settings.warnings.exposure import exposure_notes
+from kube_flask.synth.settings.warnings.patches import patch_notes
+from kube_flask.synth.settings.warnings.sizing import sizing_notes
 
 __all__ = ["RETIRED", "UsageError", "first_error", "from_mapping", "load", "meaning", "settings_of"]
 

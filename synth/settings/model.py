@@ -9,9 +9,9 @@ import re
 from dataclasses import field
 from typing import Annotated, Literal
 
-from synth.settings import derive, parameters, passphrase, pg_hba
-from synth.settings.backup import OBJECT_STORAGE, Backup, Restore, default_size
-from synth.settings.databases import (
+from kube_flask.synth.settings import derive, parameters, passphrase, pg_hba
+from kube_flask.synth.settings.backup import OBJECT_STORAGE, Backup, Restore, default_size
+from kube_flask.synth.settings.databases import (
     Database,
     DatabaseName,
     Login,
@@ -21,34 +21,26 @@ from synth.settings.databases import (
     logins,
     validate_databases,
 )
-from synth.settings.extensions import preload_error
-from synth.settings.failpoints import Failpoints
-from synth.settings.images import RELEASE, Images, Tags
-from synth.settings.monitoring import EXPORTER, Monitoring
-from synth.settings.move import Move, MoveSetting
-from synth.settings.network import Network
-from synth.settings.parameter_values import known
-from synth.settings.patches import Patches, entries, pod_patch, value_at
-from synth.settings.pgpool import Pgpool
-from synth.settings.pods import Pods, Resources, Toleration
-from synth.settings.postgres import Postgres, Readers, Storage
-from synth.settings.quantity import memory_bytes, memory_mb
-from synth.settings.reachability import require_reachable
-from synth.settings.role_secret_names import check_role_secret_names
-from synth.settings.site import Site
-from synth.settings.timing import Timing
-from synth.settings.tls import Tls
-from synth.settings.todo import Todo
-from synth.settings.value_types import (
-    Flag,
-    IntRange,
-    SettingsError,
-    Text,
-    group,
-    label,
-    require,
-)
-from synth.settings.value_types import name as object_name
+from kube_flask.synth.settings.extensions import preload_error
+from kube_flask.synth.settings.failpoints import Failpoints
+from kube_flask.synth.settings.images import RELEASE, Images, Tags
+from kube_flask.synth.settings.monitoring import EXPORTER, Monitoring
+from kube_flask.synth.settings.move import Move, MoveSetting
+from kube_flask.synth.settings.network import Network
+from kube_flask.synth.settings.parameter_values import known
+from kube_flask.synth.settings.patches import Patches, entries, pod_patch, value_at
+from kube_flask.synth.settings.pgpool import Pgpool
+from kube_flask.synth.settings.pods import Pods, Resources, Toleration
+from kube_flask.synth.settings.postgres import Postgres, Readers, Storage
+from kube_flask.synth.settings.quantity import memory_bytes, memory_mb
+from kube_flask.synth.settings.reachability import require_reachable
+from kube_flask.synth.settings.role_secret_names import check_role_secret_names
+from kube_flask.synth.settings.site import Site
+from kube_flask.synth.settings.timing import Timing
+from kube_flask.synth.settings.tls import Tls
+from kube_flask.synth.settings.todo import Todo
+from kube_flask.synth.settings.value_types import Flag, IntRange, SettingsError, Text, group, label, require
+from kube_flask.synth.settings.value_types import name as object_name
 
 __all__ = [
     "RELEASE",

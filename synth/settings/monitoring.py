@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 from typing import Annotated
 
-from synth.settings.databases import Database, Login, Role
-from synth.settings.pods import LabelValue
-from synth.settings.value_types import Flag, LabelName, Text, group, require
+from kube_flask.synth.settings.databases import Database, Login, Role
+from kube_flask.synth.settings.pods import LabelValue
+from kube_flask.synth.settings.value_types import Flag, LabelName, Text, group, require
 
 __all__ = ["EXPORTER", "NAME_LABEL", "Monitoring"]
 

@@ -9,9 +9,9 @@ from typing import Annotated, Any
 
 from pydantic import BeforeValidator, Field, Strict
 
-from synth.settings.databases import DatabaseName, Login
-from synth.settings.pods import LabelValue
-from synth.settings.value_types import Flag, LabelName, Text, group, name, require
+from kube_flask.synth.settings.databases import DatabaseName, Login
+from kube_flask.synth.settings.pods import LabelValue
+from kube_flask.synth.settings.value_types import Flag, LabelName, Text, group, name, require
 
 __all__ = ["Move", "MoveSetting"]
 

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Strict
 
-from synth.settings.value_types import DNS_LABEL, group, label, require
+from kube_flask.synth.settings.value_types import DNS_LABEL, group, label, require
 
 __all__ = ["Network", "is_range"]
 

@@ -11,10 +11,10 @@ import math
 import re
 from collections.abc import Collection, Mapping
 
-from synth.settings.parameter_values import HIDDEN, known
-from synth.settings.preloaded_libraries import library_error
-from synth.settings.value_types import require
-from synth.settings.versions import DEFAULT
+from kube_flask.synth.settings.parameter_values import HIDDEN, known
+from kube_flask.synth.settings.preloaded_libraries import library_error
+from kube_flask.synth.settings.value_types import require
+from kube_flask.synth.settings.versions import DEFAULT
 
 __all__ = [
     "extra_reserved",

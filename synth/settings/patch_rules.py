@@ -7,12 +7,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
-from synth.settings.mesh import ISTIO_SIDECAR, wants_istio_sidecar
-from synth.settings.patches import ALL, merge, merge_key, value_at
-from synth.settings.pods import LABEL_VALUE
-from synth.settings.prune_protection import is_protected, protected
-from synth.settings.quantity import QUANTITY, exact
-from synth.settings.value_types import LABEL, SettingsError, require
+from kube_flask.synth.settings.mesh import ISTIO_SIDECAR, wants_istio_sidecar
+from kube_flask.synth.settings.patches import ALL, merge, merge_key, value_at
+from kube_flask.synth.settings.pods import LABEL_VALUE
+from kube_flask.synth.settings.prune_protection import is_protected, protected
+from kube_flask.synth.settings.quantity import QUANTITY, exact
+from kube_flask.synth.settings.value_types import LABEL, SettingsError, require
 
 __all__ = ["RUN_POSTGRESQL", "UID", "patched", "require_matched"]
 

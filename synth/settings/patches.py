@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 from pydantic import AfterValidator, BeforeValidator
 
-from synth.settings.value_types import SettingsError, Text, require
+from kube_flask.synth.settings.value_types import SettingsError, Text, require
 
 __all__ = ["ALL", "DELETE", "Patches", "entries", "merge", "merge_key", "pod_patch", "value_at"]
 

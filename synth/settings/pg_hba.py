@@ -10,8 +10,8 @@ import re
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from synth.settings.databases import Login
-from synth.settings.value_types import SettingsError, require
+from kube_flask.synth.settings.databases import Login
+from kube_flask.synth.settings.value_types import SettingsError, require
 
 __all__ = ["Rule", "check", "lines", "parse"]
 

@@ -9,9 +9,9 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Strict
 
-from synth.settings.pods import Pods, Resources
-from synth.settings.todo import CLASS
-from synth.settings.value_types import Annotation, Flag, IntRange, LabelName, Text, group, require
+from kube_flask.synth.settings.pods import Pods, Resources
+from kube_flask.synth.settings.todo import CLASS
+from kube_flask.synth.settings.value_types import Annotation, Flag, IntRange, LabelName, Text, group, require
 
 __all__ = ["Pgpool"]
 

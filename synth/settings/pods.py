@@ -8,8 +8,8 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field
 
-from synth.settings.quantity import cpu_cores, memory_bytes
-from synth.settings.value_types import (
+from kube_flask.synth.settings.quantity import cpu_cores, memory_bytes
+from kube_flask.synth.settings.value_types import (
     LABEL,
     Annotation,
     Cpu,

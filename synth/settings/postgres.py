@@ -8,10 +8,10 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Strict
 
-from synth.settings import parameters, versions
-from synth.settings.pods import Pods, Resources
-from synth.settings.quantity import memory_bytes
-from synth.settings.value_types import (
+from kube_flask.synth.settings import parameters, versions
+from kube_flask.synth.settings.pods import Pods, Resources
+from kube_flask.synth.settings.quantity import memory_bytes
+from kube_flask.synth.settings.value_types import (
     Flag,
     IntRange,
     Memory,

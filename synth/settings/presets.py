@@ -41,7 +41,7 @@ PRESETS: dict[str, dict[str, Any]] = {
         "anti_affinity": "soft",
         "todo": {**SMALL["todo"], "resources": {**SMALL["todo"]["resources"], "cpu": "40m"}},
     },
-    # Nodes with 2 cores and 8 GiB (e2-standard-2, the default of `python -m cluster up --on gke`), of which GKE leaves
+    # Nodes with 2 cores and 8 GiB (e2-standard-2, the default of `kube-flask up --on gke`), of which GKE leaves
     # 1.6 cores to pods. A node fits one postgres and one pgpool pod, or one pgpool pod, the todo pods and a chaos run's
     # clients. A rollout's surge pods fit on the fourth node.
     "gke": {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from synth.settings.model import Settings
+from kube_flask.synth.settings.model import Settings
 
 __all__ = [
     "APPLIED_FIRST",

@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from synth.settings import Images, Settings, Tags, versions
-from synth.settings.load import from_mapping, load
-from synth.settings.sources import to_stderr
+from kube_flask.synth.settings import Images, Settings, Tags, versions
+from kube_flask.synth.settings.load import from_mapping, load
+from kube_flask.synth.settings.sources import to_stderr
 
 __all__ = [
     "FILE",

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from synth.settings.monitoring import Monitoring
-from synth.settings.network import Network, is_range
-from synth.settings.pgpool import Pgpool
-from synth.settings.value_types import require
+from kube_flask.synth.settings.monitoring import Monitoring
+from kube_flask.synth.settings.network import Network, is_range
+from kube_flask.synth.settings.pgpool import Pgpool
+from kube_flask.synth.settings.value_types import require
 
 __all__ = ["require_reachable"]
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from synth.settings.databases import Role
-from synth.settings.value_types import require
+from kube_flask.synth.settings.databases import Role
+from kube_flask.synth.settings.value_types import require
 
 __all__ = ["check_role_secret_names"]
 

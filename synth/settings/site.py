@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from synth.settings.backup import Backup
-from synth.settings.value_types import DNS_LABEL, Text, group, require
+from kube_flask.synth.settings.backup import Backup
+from kube_flask.synth.settings.value_types import DNS_LABEL, Text, group, require
 
 __all__ = ["Site"]
 

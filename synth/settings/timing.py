@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated, ClassVar, Literal
 
-from synth.settings.value_types import Flag, IntRange, group, require
+from kube_flask.synth.settings.value_types import Flag, IntRange, group, require
 
 __all__ = ["BASELINE", "MIN_MONITOR_INTERVAL_S", "PROFILES", "Timing"]
 

@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Strict
 
-from synth.settings.value_types import IntRange, group, name
+from kube_flask.synth.settings.value_types import IntRange, group, name
 
 __all__ = ["Tls"]
 

@@ -6,15 +6,8 @@ import re
 from dataclasses import field
 from typing import Annotated, Literal
 
-from synth.settings.pods import Pods, Resources
-from synth.settings.value_types import (
-    Flag,
-    IntRange,
-    Number,
-    Text,
-    group,
-    require,
-)
+from kube_flask.synth.settings.pods import Pods, Resources
+from kube_flask.synth.settings.value_types import Flag, IntRange, Number, Text, group, require
 
 __all__ = ["Todo"]
 

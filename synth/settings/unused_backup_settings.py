@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from synth.settings.backup import Backup, unused_settings
-from synth.settings.sources import PRESET, SourcedValue
+from kube_flask.synth.settings.backup import Backup, unused_settings
+from kube_flask.synth.settings.sources import PRESET, SourcedValue
 
 __all__ = ["without_unused_backup_settings"]
 

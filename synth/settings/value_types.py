@@ -14,7 +14,7 @@ from pydantic import BeforeValidator, ConfigDict, GetCoreSchemaHandler, Strict, 
 from pydantic.dataclasses import dataclass
 from pydantic_core import CoreSchema, core_schema
 
-from synth.settings.quantity import QUANTITY, exact
+from kube_flask.synth.settings.quantity import QUANTITY, exact
 
 __all__ = [
     "Annotation",

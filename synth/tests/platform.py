@@ -13,10 +13,10 @@ from typing import Any
 
 import yaml
 
-from synth.constructs import rotation_keys
-from synth.output import write
-from synth.settings import Settings
-from synth.settings.load import from_mapping, load
+from kube_flask.synth.constructs import rotation_keys
+from kube_flask.synth.output import write
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.load import from_mapping, load
 
 DEMO = "todo.enabled=true"
 VARIANTS: dict[str, dict[str, Any]] = {
@@ -54,7 +54,7 @@ def ha_json(settings: Settings) -> dict[str, Any]:
     Importing cdk8s starts a Node.js process, and every xdist worker imports all test modules. Tests therefore import
     modules that need cdk8s inside the function that uses them.
     """
-    from synth.constructs import agent_config
+    from kube_flask.synth.constructs import agent_config
 
     return agent_config.ha_json(settings)
 

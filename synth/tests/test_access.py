@@ -5,8 +5,8 @@ import re
 import pytest
 
 from ha.databases.declared import Declared
-from synth.constructs import agent_config
-from synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.constructs import agent_config
+from kube_flask.synth.settings.load import UsageError, from_mapping
 from synth.tests.platform import warnings
 
 DATABASES = {"databases": {"blog": {}, "shop": {}}}

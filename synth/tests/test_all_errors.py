@@ -5,8 +5,8 @@ import re
 import pytest
 import yaml
 
-from synth.settings.all_errors import MAX_ERRORS
-from synth.settings.load import UsageError, from_mapping, load
+from kube_flask.synth.settings.all_errors import MAX_ERRORS
+from kube_flask.synth.settings.load import UsageError, from_mapping, load
 
 
 def refused(text):

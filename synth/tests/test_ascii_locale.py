@@ -8,7 +8,7 @@ from pathlib import Path
 PROGRAM = """
 import sys
 from pathlib import Path
-import synth.__main__ as command
+import kube_flask.synth.__main__ as command
 
 def write(settings, folder):
     Path(folder, "one.yaml").write_bytes(settings.postgres.pods.annotations["team"].encode())

@@ -2,8 +2,8 @@
 
 import pytest
 
-from synth.settings.load import load
-from synth.settings.quantity import cpu_cores, memory_bytes
+from kube_flask.synth.settings.load import load
+from kube_flask.synth.settings.quantity import cpu_cores, memory_bytes
 from synth.tests.platform import Platform
 
 
@@ -52,7 +52,7 @@ def test_only_the_voting_instances_require_three_zones(autopilot):
     ],
 )
 def test_min_zones_limits_each_zone(pods, min_zones, pods_per_zone, schedulable):
-    from synth.constructs.scheduling import zone_spread
+    from kube_flask.synth.constructs.scheduling import zone_spread
 
     hard, _ = zone_spread("postgres", hard_for=pods, min_zones=min_zones)
     # The scheduler's formula (podtopologyspread/filtering.go).

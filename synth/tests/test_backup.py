@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from synth.constructs.backup_config import ha_json_section, keys
-from synth.settings.load import UsageError, load
-from synth.settings.presets import PRESETS
+from kube_flask.synth.constructs.backup_config import ha_json_section, keys
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.presets import PRESETS
 
 LINEAGE = "20261218-210405-3f9c"
 S3 = "backup: {kind: s3, bucket: acme-db, endpoint: s3.eu-central-1.amazonaws.com}"

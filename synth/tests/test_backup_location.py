@@ -6,7 +6,7 @@ import pytest
 
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
-from synth.settings.load import UsageError, load
+from kube_flask.synth.settings.load import UsageError, load
 from synth.tests.platform import ha_json
 
 GCS = ["backup.kind=gcs", "backup.bucket=acme-db", "backup.passphrase_secret=passphrase"]

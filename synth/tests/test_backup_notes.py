@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from synth.settings import Backup, SettingsError
-from synth.settings.load import load
-from synth.settings.warnings.backup import backup_notes
+from kube_flask.synth.settings import Backup, SettingsError
+from kube_flask.synth.settings.load import load
+from kube_flask.synth.settings.warnings.backup import backup_notes
 
 VOLUME = "backup.kind=volume"
 S3 = ["backup.kind=s3", "backup.bucket=acme-db", "backup.passphrase_secret=passphrase"]
@@ -101,7 +101,7 @@ def test_sound_settings_get_no_note(preset, sets):
     ],
 )
 def test_a_change_restarts_only_the_pods_that_read_it_at_startup(change, restarted):
-    from synth.constructs.agent_config import read_at_start
+    from kube_flask.synth.constructs.agent_config import read_at_start
 
     old, new = (load(sets=[*AWS, IDENTITY, *more]) for more in ([], [change]))
     components = ("postgres", "pgpool", "backup")

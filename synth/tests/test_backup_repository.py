@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from cluster.operations.stateful_sets import follows_data_volumes
 from ha.backup.repository_config import MOUNTED, PASSPHRASE
 from ha.backup.s3 import s3_server_main
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
-from synth.settings.load import load
+from kube_flask.installation.stateful_sets import follows_data_volumes
+from kube_flask.synth.settings.load import load
 from synth.tests.platform import Platform, ha_json, synthesized
 from synth.tests.test_dist import valid
 

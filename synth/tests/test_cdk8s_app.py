@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from synth.toolchain import prepare
+from kube_flask.synth.toolchain import prepare
 
 ROOT = Path(__file__).parents[2]
 PREVIOUS = {"0002-postgres.k8s.yaml": "previous"}

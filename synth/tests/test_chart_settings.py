@@ -3,8 +3,8 @@
 import pytest
 import yaml
 
-from synth.constructs.chart_settings import settings_for_chart
-from synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.constructs.chart_settings import settings_for_chart
+from kube_flask.synth.settings.load import UsageError, from_mapping
 
 
 @pytest.fixture(params=["mapping", "Path", "str"])

@@ -20,8 +20,8 @@ import psycopg2
 import pytest
 
 from ha.tests.local_postgres import BINARIES, local_postgres
-from synth.client_options import DEAD_AFTER_S, LIBPQ_OPTIONS
-from synth.settings.ports import POOLED_PORT, PORT, READ_PORT
+from kube_flask.synth.client_options import DEAD_AFTER_S, LIBPQ_OPTIONS
+from kube_flask.synth.settings.ports import POOLED_PORT, PORT, READ_PORT
 
 CLONE_NEWNET = 0x40000000
 NOTICED_S = 15

@@ -2,8 +2,8 @@
 
 import pytest
 
-from synth.settings.load import UsageError, from_mapping
-from synth.settings.presets import PRESETS
+from kube_flask.synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.settings.presets import PRESETS
 from synth.tests.platform import warnings
 
 DIGESTS = [f"1.0@sha256:{digit * 64}" for digit in "123"]

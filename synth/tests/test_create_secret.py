@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from synth.constructs.create_secret import Api, ensure, missing, new_password, server
+from kube_flask.synth.constructs.create_secret import Api, ensure, missing, new_password, server
 
 KEYS = ["read-token", "todo-password"]
 PATH = "/api/v1/namespaces/shop/secrets"

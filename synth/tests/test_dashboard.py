@@ -31,7 +31,7 @@ from ha.pgpool.tests.test_reconcile import nodes, view
 from ha.postgres.monitoring.serving import Verdict
 from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch
-from synth import dashboard
+from kube_flask.synth import dashboard
 
 ROOT = Path(__file__).parents[2]
 PLACED = dashboard.dashboard()["panels"]

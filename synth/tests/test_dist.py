@@ -13,10 +13,10 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from cluster.images.builder import INPUTS
-from cluster.shell import Shell, StepFailed
 from e2e.support.release import COMMIT, git
-from synth.settings import RELEASE, Timing
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.images.builder import INPUTS
+from kube_flask.synth.settings import RELEASE, Timing
 from synth.tests.platform import Platform
 
 ROOT = Path(__file__).parents[2]
@@ -36,7 +36,7 @@ def test_dist_is_current(release: Platform, name: str) -> None:
 
 def test_dist_has_one_file_per_chart(release: Platform) -> None:
     # Imported here because importing cdk8s starts Node.js, which test collection does not need.
-    from synth.constructs.charts import CHARTS
+    from kube_flask.synth.constructs.charts import CHARTS
 
     charts = [f"{index:04}-{name}.k8s.yaml" for index, (name, _) in enumerate(CHARTS)]
     # The demo application's two charts and the last two are empty by default.

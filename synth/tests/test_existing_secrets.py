@@ -5,14 +5,14 @@ import json
 import pytest
 from cdk8s import App, Chart
 
-from cluster.operations.role_keys import roles_with_all_keys
-from cluster.operations.rotate_passwords import login_pair
-from cluster.shell import StepFailed
 from ha.databases.declared import Declared
-from synth.constructs import role_secrets
-from synth.constructs.create_secret import wanted_secrets
-from synth.constructs.postgres_cluster import PostgresCluster
-from synth.settings.load import UsageError, from_mapping
+from kube_flask.base.shell import StepFailed
+from kube_flask.commands.rotate.rotate_passwords import login_pair
+from kube_flask.installation.role_keys import roles_with_all_keys
+from kube_flask.synth.constructs import role_secrets
+from kube_flask.synth.constructs.create_secret import wanted_secrets
+from kube_flask.synth.constructs.postgres_cluster import PostgresCluster
+from kube_flask.synth.settings.load import UsageError, from_mapping
 
 SHOP = {"password_from": {"secret": "old", "key": "pw"}, "secret_name": "second", "namespaces": ["web"]}
 EXTRA = {"username": "user", "connection": "uri"}

@@ -5,11 +5,11 @@ import re
 
 import pytest
 
-from cluster.kubectl import Kubectl, KubectlError
-from cluster.operations import inventory
-from cluster.operations.installation import Installation, select
 from ha.commands.missing_objects import READABLE
-from synth.settings.load import load
+from kube_flask.base.kubectl import Kubectl, KubectlError
+from kube_flask.installation import inventory
+from kube_flask.installation.installation import Installation, select
+from kube_flask.synth.settings.load import load
 from synth.tests.platform import Platform
 
 EVERYTHING = [

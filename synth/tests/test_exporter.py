@@ -8,8 +8,8 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 
-from synth.constructs.role_secrets import databases_json
-from synth.settings.load import UsageError, load
+from kube_flask.synth.constructs.role_secrets import databases_json
+from kube_flask.synth.settings.load import UsageError, load
 from synth.tests.platform import Platform, synthesized
 
 ON = "monitoring.exporter=true"

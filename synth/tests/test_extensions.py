@@ -2,9 +2,9 @@ from pathlib import Path
 
 import pytest
 
-from synth.output import write
-from synth.settings.extensions import BUNDLED, PACKAGES, extension_error
-from synth.settings.load import UsageError, load
+from kube_flask.synth.output import write
+from kube_flask.synth.settings.extensions import BUNDLED, PACKAGES, extension_error
+from kube_flask.synth.settings.load import UsageError, load
 
 VECTOR = "postgresql-17-pgvector"
 
@@ -51,7 +51,8 @@ def test_packages_require_a_custom_image(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sets: tuple[str, ...], refused: bool
 ) -> None:
     monkeypatch.setattr(
-        "synth.constructs.charts.build", lambda settings, folder: (folder / "a.k8s.yaml").write_text("new")
+        "kube_flask.synth.constructs.charts.build",
+        lambda settings, folder: (folder / "a.k8s.yaml").write_text("new"),
     )
     settings = load(sets=[f"postgres.packages={VECTOR}", *sets])
     if refused:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from synth.settings import Settings, SettingsError
-from synth.settings.load import UsageError, load
-from synth.settings.monitoring import Monitoring
-from synth.settings.network import Network
-from synth.settings.patch_rules import patched
-from synth.settings.pgpool import Pgpool
-from synth.settings.reachability import require_reachable
+from kube_flask.synth.settings import Settings, SettingsError
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.monitoring import Monitoring
+from kube_flask.synth.settings.network import Network
+from kube_flask.synth.settings.patch_rules import patched
+from kube_flask.synth.settings.pgpool import Pgpool
+from kube_flask.synth.settings.reachability import require_reachable
 
 OFFICE = "203.0.113.0/24"
 BALANCED = {"service_type": "LoadBalancer", "source_ranges": (OFFICE,)}
@@ -24,8 +24,8 @@ def test_the_default_closes_a_service_that_was_open(release):
 def test_a_load_balancer_reaches_the_client_ports_of_the_poolers_only():
     from cdk8s import Testing
 
-    from synth.constructs.network_policies import add_network_policies
-    from synth.constructs.pgpool import add_pgpool
+    from kube_flask.synth.constructs.network_policies import add_network_policies
+    from kube_flask.synth.constructs.pgpool import add_pgpool
 
     pool = Pgpool(**BALANCED, service_annotations={"example.org/internal": True}, load_balancer_class="a.b/c")
     settings, chart = Settings(name="shop", pgpool=pool, network=Network(policies="all")), Testing.chart()

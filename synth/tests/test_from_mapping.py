@@ -5,7 +5,7 @@ from types import MappingProxyType
 import pytest
 import yaml
 
-from synth.settings.load import UsageError, from_mapping, load
+from kube_flask.synth.settings.load import UsageError, from_mapping, load
 
 
 @pytest.mark.parametrize(

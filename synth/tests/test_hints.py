@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from synth.settings import Settings
-from synth.settings.hints import BITNAMI_PAGE, SYNONYMS, why_foreign
-from synth.settings.load import UsageError, load, settings_of
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.hints import BITNAMI_PAGE, SYNONYMS, why_foreign
+from kube_flask.synth.settings.load import UsageError, load, settings_of
 
 CHART = "contains Helm values, not settings; `kube-flask import FILE` translates"
 HINTS = {

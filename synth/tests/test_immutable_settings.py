@@ -3,8 +3,8 @@
 import pytest
 
 from ha.node.data_annotations import DATA_SITE, DATA_VERSION
-from synth.constructs.admission.immutable_settings import DATA_ANNOTATIONS
-from synth.settings.load import load
+from kube_flask.synth.constructs.admission.immutable_settings import DATA_ANNOTATIONS
+from kube_flask.synth.settings.load import load
 from synth.tests.platform import Platform
 
 WRONG = (

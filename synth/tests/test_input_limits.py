@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from synth.settings.input_limits import MAX_BYTES, MAX_DEPTH, MAX_VALUES, within_limits
-from synth.settings.load import UsageError, from_mapping, load
+from kube_flask.synth.settings.input_limits import MAX_BYTES, MAX_DEPTH, MAX_VALUES, within_limits
+from kube_flask.synth.settings.load import UsageError, from_mapping, load
 
 
 def doubled(first, template):

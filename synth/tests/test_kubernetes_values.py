@@ -2,8 +2,8 @@
 
 import pytest
 
-from synth.settings.load import UsageError, from_mapping
-from synth.settings.quantity import cpu_cores, memory_bytes
+from kube_flask.synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.settings.quantity import cpu_cores, memory_bytes
 
 UNREACHABLE = {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute"}
 
@@ -76,7 +76,7 @@ def test_a_mistaken_quantity_is_refused(values, message):
 def test_a_toleration_reaches_the_pod(value, written):
     from cdk8s_plus_33 import k8s
 
-    from synth.constructs.pod import pod_spec
+    from kube_flask.synth.constructs.pod import pod_spec
 
     settings = tolerations(value)
     spec = pod_spec(settings, k8s.Container(name="any"), volumes=[], pods=settings.postgres.pods)
@@ -110,7 +110,7 @@ def test_an_invalid_toleration_is_refused(value, message):
 def test_a_stateless_pod_leaves_a_failed_node_early_unless_its_own_toleration_says_otherwise(own, seconds):
     from cdk8s_plus_33 import k8s
 
-    from synth.constructs.pod import pod_spec
+    from kube_flask.synth.constructs.pod import pod_spec
 
     settings = tolerations(own)
     pods = settings.postgres.pods
@@ -121,7 +121,7 @@ def test_a_stateless_pod_leaves_a_failed_node_early_unless_its_own_toleration_sa
 def test_pod_spec_accepts_its_released_argument_sysctls():
     from cdk8s_plus_33 import k8s
 
-    from synth.constructs.pod import pod_spec
+    from kube_flask.synth.constructs.pod import pod_spec
 
     settings, sysctls = tolerations(), {"net.ipv4.tcp_keepalive_time": "5"}
     spec = pod_spec(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import yaml
 
-from synth.kustomization import update_kustomization
+from kube_flask.synth.kustomization import update_kustomization
 
 KUBECTL = Path(sys.executable).with_name("kubectl")
 

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 import pytest
 
 import kube_flask
-from synth.toolchain import prepare
+from kube_flask.synth.toolchain import prepare
 
 LABELS = {"team": "web", "app.kubernetes.io/part-of": "store", "app.kubernetes.io/name": "store"}
 PATCHES = {
@@ -202,7 +202,7 @@ def test_an_object_too_large_for_client_side_apply_gives_synths_warning(cdk8s, c
 
 def test_a_chart_without_a_namespace_and_a_twin_in_another_chart_give_warnings(cdk8s, capsys, monkeypatch):
     # Neither warning depends on the objects, which take seconds to build.
-    monkeypatch.setattr("synth.constructs.postgres_cluster.PARTS", {"namespace": lambda *_: None})
+    monkeypatch.setattr("kube_flask.synth.constructs.postgres_cluster.PARTS", {"namespace": lambda *_: None})
     app = cdk8s.Testing.app()
 
     def warnings(name, namespace, settings):

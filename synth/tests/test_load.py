@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from synth.settings import Settings
-from synth.settings.load import UsageError, load
-from synth.settings.presets import PRESETS
-from synth.settings.timing import PROFILES
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.presets import PRESETS
+from kube_flask.synth.settings.timing import PROFILES
 
 File = Callable[[str], Path]
 

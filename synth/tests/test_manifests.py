@@ -12,7 +12,7 @@ import pytest
 from ha.backup.pgbackrest import READERS
 from ha.pods.absent_instances import AWAY
 from ha.postgres.wal.wal_names import SEGMENT_BYTES
-from synth.settings.quantity import cpu_cores, memory_bytes, memory_mb
+from kube_flask.synth.settings.quantity import cpu_cores, memory_bytes, memory_mb
 from synth.tests.platform import Doc, Platform, Pod, config, synthesized
 
 SERVERS = ("postgres", "pgpool", "todo")
@@ -304,7 +304,7 @@ def test_mounted_config_maps_exist_and_have_a_checksum_annotation(platform: Plat
 
 
 def test_the_job_creates_every_key_that_is_mounted(platform: Platform) -> None:
-    from synth.constructs.secret_job import keys
+    from kube_flask.synth.constructs.secret_job import keys
 
     mounted: set[str] = set()
     for pod in platform.pods:
@@ -404,7 +404,7 @@ def test_each_service_account_is_limited_to_named_resources(platform: Platform) 
 
 
 def test_the_resize_policy_exists_and_its_objects_are_labelled(platform: Platform) -> None:
-    from synth.constructs.admission.immutable_settings import NODES_LABEL
+    from kube_flask.synth.constructs.admission.immutable_settings import NODES_LABEL
 
     assert f"{platform.settings.namespace}-postgres-nodes" in names(platform, "ValidatingAdmissionPolicy")
     labelled = {
@@ -463,7 +463,7 @@ def test_a_rollout_waits_for_instances_that_are_down(platform: Platform) -> None
 def test_the_one_platform_policy_covers_every_object(
     platform: Platform,
 ) -> None:
-    from synth.constructs.metadata import PLATFORM
+    from kube_flask.synth.constructs.metadata import PLATFORM
 
     settings = platform.settings
     policy = platform.one("ValidatingAdmissionPolicy", f"{settings.namespace}-one-platform")["spec"]

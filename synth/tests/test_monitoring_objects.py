@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from synth import alerts, dashboard
-from synth.dashboard_panels import thresholds
-from synth.settings import Settings
-from synth.settings.load import UsageError, load
+from kube_flask.synth import alerts, dashboard
+from kube_flask.synth.dashboard_panels import thresholds
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.load import UsageError, load
 
 PAGE = (Path(__file__).parents[2] / "docs" / "how-to" / "monitoring.md").read_text()
 WEST = [
@@ -26,7 +26,7 @@ ENABLED = [f"monitoring.{one}=true" for one in ("pod_monitor", "alerts", "dashbo
 def objects(settings):
     from cdk8s import Testing
 
-    from synth.constructs.monitoring import add_monitoring
+    from kube_flask.synth.constructs.monitoring import add_monitoring
 
     chart = Testing.chart()
     add_monitoring(chart, settings)
@@ -63,7 +63,7 @@ def test_the_objects_follow_the_name_and_have_the_labels():
     ("sets", "ca"), [([], "kube-flask-tls"), (["tls.secret=mine", "tls.mode=prefer"], "mine")]
 )
 def test_the_pod_monitor_verifies_the_agents(sets, ca):
-    from synth.constructs.monitoring import pod_monitor
+    from kube_flask.synth.constructs.monitoring import pod_monitor
 
     agent, _ = pod_monitor(load(sets=sets))["podMetricsEndpoints"]
     assert agent["scheme"] == "https"

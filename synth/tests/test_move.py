@@ -9,8 +9,8 @@ import pytest
 
 from ha.databases.declared import Declared
 from ha.pgpool.move_route import RELAY_PORT
-from synth.settings.load import UsageError, load
-from synth.settings.value_types import SettingsError
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.value_types import SettingsError
 from synth.tests.platform import Platform, ha_json
 
 SOURCE = "move.from=host=old.web,192.0.2.1 user=postgres sslmode=prefer"
@@ -115,7 +115,7 @@ def test_the_slot_limit_can_be_waived() -> None:
 
 
 def test_the_declared_switch_reaches_the_agents_and_restarts_no_pod() -> None:
-    from synth.constructs import agent_config
+    from kube_flask.synth.constructs import agent_config
 
     before, after = load(sets=VALID), load(sets=[*VALID, "move.switch=true"])
     assert [Declared.parse(agent_config.data(one)).switches for one in (before, after)] == [False, True]
@@ -127,7 +127,7 @@ def test_the_declared_switch_reaches_the_agents_and_restarts_no_pod() -> None:
     "host", ["old-postgresql-headless.db.svc", "old-postgresql-0.old-postgresql-headless"]
 )
 def test_the_names_of_the_running_chart_are_refused(host: str) -> None:
-    from synth.constructs.pooler_services import check_extra_service
+    from kube_flask.synth.constructs.pooler_services import check_extra_service
 
     sets = [*VALID, "namespace=db", f"move.from=host={host} user=postgres sslmode=prefer"]
     with pytest.raises(UsageError, match="Deployment old-pgpool"):
@@ -172,8 +172,8 @@ def _pooler_objects(*sets: str) -> dict[tuple[str, str], Any]:
     from cdk8s import Testing
     from constructs import Construct
 
-    from synth.constructs.network_policies import add_network_policies
-    from synth.constructs.pgpool import add_pgpool
+    from kube_flask.synth.constructs.network_policies import add_network_policies
+    from kube_flask.synth.constructs.pgpool import add_pgpool
 
     settings, chart = load(sets=["network.policies=all", *sets]), Testing.chart()
     add_pgpool(chart, settings)

@@ -7,7 +7,7 @@ import pytest
 from ha.base.names import named
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
-from synth.settings import Settings
+from kube_flask.synth.settings import Settings
 from synth.tests.platform import ha_json, synthesized
 
 EVERYTHING = ["postgres.readers=1", "backup.kind=volume", "monitoring.exporter=true", "databases.shop="]
@@ -62,7 +62,7 @@ def test_the_jobs_label_the_secrets_with_the_name(three):
 
 
 def test_cluster_scoped_names_tell_the_namespace_from_the_name():
-    from synth.constructs.admission.policy import cluster_metadata
+    from kube_flask.synth.constructs.admission.policy import cluster_metadata
 
     places = [Settings(namespace="a-b"), Settings(namespace="a", name="b")]
     assert [cluster_metadata(one, "keeps-data").name for one in places] == [

@@ -1,6 +1,6 @@
 """The second guard of the Namespace, which outlives every `kubectl delete -f`."""
 
-from synth.settings.prune_protection import NO_PRUNING
+from kube_flask.synth.settings.prune_protection import NO_PRUNING
 
 NAME = "kube-flask-keeps-data"
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from synth.settings.mesh import opt_out_labels
-from synth.settings.patch_rules import patched
+from kube_flask.synth.settings.mesh import opt_out_labels
+from kube_flask.synth.settings.patch_rules import patched
 from synth.tests.platform import Doc, Platform, synthesized
 
 SIDECAR, AMBIENT, LINKERD = "sidecar.istio.io/inject", "istio.io/dataplane-mode", "linkerd.io/inject"

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from synth.settings.load import UsageError, load
+from kube_flask.synth.settings.load import UsageError, load
 from synth.tests.platform import Doc, Platform, Pod, synthesized
 from synth.tests.test_dist import OLDEST, valid
 

@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from synth.object_size import check_sizes
-from synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.object_size import check_sizes
+from kube_flask.synth.settings.load import UsageError, from_mapping
 
 
 def databases(count, **each):
@@ -14,7 +14,7 @@ def databases(count, **each):
 
 
 def test_the_number_in_the_error_is_the_most_that_fit():
-    from synth.constructs import agent_config
+    from kube_flask.synth.constructs import agent_config
 
     with pytest.raises(UsageError, match="databases has 1000 entries") as refused:
         from_mapping(databases(1000))

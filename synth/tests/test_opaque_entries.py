@@ -1,6 +1,6 @@
 """An entry of `patches` reaches the settings as one value, whatever its keys and values are."""
 
-from synth.settings.load import load
+from kube_flask.synth.settings.load import load
 
 TEXT = """
 patches:

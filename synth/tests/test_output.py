@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from synth.__main__ import main
-from synth.constructs.charts import FILES
-from synth.settings import Settings
-from synth.toolchain import ToolchainError, prepare
+from kube_flask.synth.__main__ import main
+from kube_flask.synth.constructs.charts import FILES
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.toolchain import ToolchainError, prepare
 
 ROOT = Path(__file__).parents[2]
 
@@ -49,7 +49,7 @@ def built(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replace synthesis with a stub that writes one file, for tests of the output folder's handling."""
     file = "0005-todo.k8s.yaml"
     monkeypatch.setattr(
-        "synth.constructs.charts.build", lambda settings, folder: (folder / file).write_text("new")
+        "kube_flask.synth.constructs.charts.build", lambda settings, folder: (folder / file).write_text("new")
     )
 
 
@@ -155,8 +155,8 @@ def test_invalid_settings_exit_with_2_and_keep_the_old_files(
 def test_a_failure_during_synthesis_keeps_the_old_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from synth import output
-    from synth.constructs import postgres_cluster
+    from kube_flask.synth import output
+    from kube_flask.synth.constructs import postgres_cluster
 
     def broken(*_: object) -> None:
         raise RuntimeError("half way")

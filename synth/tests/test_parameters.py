@@ -9,10 +9,10 @@ import pytest
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from ha.postgres.config.alter_system import sizes
-from synth.settings import Settings
-from synth.settings.load import UsageError, load
-from synth.settings.parameter_values import known
-from synth.settings.parameters import (
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.parameter_values import known
+from kube_flask.synth.settings.parameters import (
     MANAGED,
     OTHER_SETTING,
     REMOVED,
@@ -21,7 +21,7 @@ from synth.settings.parameters import (
     read_at_start,
     validate,
 )
-from synth.settings.value_types import SettingsError
+from kube_flask.synth.settings.value_types import SettingsError
 from synth.tests.platform import ha_json
 
 
@@ -199,7 +199,7 @@ def test_parameters_that_need_a_restart_are_read_at_start(parameter: dict[str, s
 
 
 def test_a_restart_parameter_restarts_only_postgres_pods() -> None:
-    from synth.constructs import agent_config
+    from kube_flask.synth.constructs import agent_config
 
     usual, other = Settings(), given("max_worker_processes=16")
     assert agent_config.read_at_start(usual, "pgpool") == agent_config.read_at_start(other, "pgpool")

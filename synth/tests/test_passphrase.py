@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from synth.settings.load import UsageError, load
+from kube_flask.synth.settings.load import UsageError, load
 from synth.tests.platform import synthesized
 
 GCS = ["backup.kind=gcs", "backup.bucket=acme"]

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
-from synth.settings import Backup, Settings, SettingsError
-from synth.settings.patch_rules import patched, require_matched
-from synth.settings.patches import Patches, merge
-from synth.settings.value_types import group
+from kube_flask.synth.settings import Backup, Settings, SettingsError
+from kube_flask.synth.settings.patch_rules import patched, require_matched
+from kube_flask.synth.settings.patches import Patches, merge
+from kube_flask.synth.settings.value_types import group
 
 DIST = Path(__file__).parents[2] / "dist"
 POOLER, INSTANCES = "Deployment/pgpool", "StatefulSet/postgres"
@@ -44,7 +44,7 @@ def issuer(resources):
 
 
 def apply(key, text):
-    from synth.constructs.api_schema import check_fields, check_required
+    from kube_flask.synth.constructs.api_schema import check_fields, check_required
 
     doc, patch = released()[POOLER if key == "*" else key], yaml.safe_load(text)
     check_fields(doc["kind"], patch, f"patches.{key}")
@@ -234,10 +234,10 @@ def test_constructs_are_patched_in_place_by_their_unprefixed_names():
     from cdk8s import Testing
     from constructs import Construct
 
-    from synth.constructs.api_objects import api_objects_below
-    from synth.constructs.patches import apply_patches
-    from synth.constructs.pgpool import add_pgpool
-    from synth.constructs.postgres import add_postgres
+    from kube_flask.synth.constructs.api_objects import api_objects_below
+    from kube_flask.synth.constructs.patches import apply_patches
+    from kube_flask.synth.constructs.pgpool import add_pgpool
+    from kube_flask.synth.constructs.postgres import add_postgres
 
     settings, chart = Settings(name="shop", backup=Backup(kind="none")), Testing.chart()
     add_postgres(chart, settings)

@@ -7,9 +7,9 @@ import json
 import pytest
 
 from ha.postgres.config.hba_rules import valid_rules
-from synth.settings import Settings, pg_hba
-from synth.settings.load import UsageError, load
-from synth.settings.warnings.sizing import sizing_notes
+from kube_flask.synth.settings import Settings, pg_hba
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.warnings.sizing import sizing_notes
 
 SHOP = "hostssl shop shop 10.0.0.0/8 scram-sha-256"
 

@@ -11,12 +11,12 @@ from ha.base.settings import Secrets
 from ha.databases.declared import Declared
 from ha.databases.role_secrets import RoleSecrets
 from ha.databases.tests.test_role_secrets import Server
-from synth.constructs import create_secret
-from synth.constructs.role_secrets import secrets
-from synth.settings import derive
-from synth.settings.load import UsageError, load
-from synth.settings.presets import PRESETS
-from synth.settings.quantity import memory_mb
+from kube_flask.synth.constructs import create_secret
+from kube_flask.synth.constructs.role_secrets import secrets
+from kube_flask.synth.settings import derive
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.presets import PRESETS
+from kube_flask.synth.settings.quantity import memory_mb
 from synth.tests.platform import Platform, ha_json
 
 LIMIT = "pgpool.resources.memory_limit"
@@ -135,7 +135,7 @@ def test_limits_that_cannot_fit_are_rejected_with_a_message(sets: list[str], mes
 )
 def test_pgbouncer_settings_restart_no_instance(change: str, restarted: list[str]) -> None:
     # Imported here because importing cdk8s starts Node.js, which test collection does not need.
-    from synth.constructs.agent_config import read_at_start
+    from kube_flask.synth.constructs.agent_config import read_at_start
 
     before, after = load(), load(sets=[change])
     both = ("postgres", "pgpool")

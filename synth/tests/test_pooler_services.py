@@ -3,10 +3,10 @@
 import pytest
 
 from ha.databases.declared import Declared
-from synth.constructs.pooler_services import check_extra_service, host_aliases
-from synth.settings import Settings
-from synth.settings.load import UsageError, load
-from synth.settings.value_types import SettingsError
+from kube_flask.synth.constructs.pooler_services import check_extra_service, host_aliases
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.value_types import SettingsError
 
 LOCAL = "pgpool.node_local=true"
 LINEAGE = "20261218-210405-3f9c"

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from ha.postgres.config.derived_parameters import QueryLimits
-from synth.settings.derived_parameters import query_limits
-from synth.settings.load import UsageError, load
-from synth.settings.warnings.parameters import parameter_warnings
+from kube_flask.synth.settings.derived_parameters import query_limits
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.warnings.parameters import parameter_warnings
 
 USUAL = {"temp_file_limit": "3072MB"}
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from synth.constructs.agent_config import ha_json, read_at_start
-from synth.constructs.role_secrets import other_namespaces
-from synth.settings.load import UsageError, from_mapping
-from synth.settings.warnings.backup import backup_notes
+from kube_flask.synth.constructs.agent_config import ha_json, read_at_start
+from kube_flask.synth.constructs.role_secrets import other_namespaces
+from kube_flask.synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.settings.warnings.backup import backup_notes
 
 LINEAGE = "20261218-210405-3f9c"
 BUCKET = {"backup": {"kind": "gcs", "bucket": "acme-db", "passphrase_secret": "passphrase"}}

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from ha.databases.declared import Declared
-from synth.constructs import role_secrets
-from synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.constructs import role_secrets
+from kube_flask.synth.settings.load import UsageError, from_mapping
 
 DATABASES = {"shop": {"owner": "owners"}, "hr": {}, "blog": {}}
 

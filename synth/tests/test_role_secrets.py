@@ -13,10 +13,10 @@ from ha.databases.role_secrets import RoleSecrets, filled
 from ha.databases.tests.test_role_secrets import Server
 from ha.net import tls, x509
 from ha.tests.certificates import DAY, NOW, OURS, mount
-from synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS, TLS_KEYS
-from synth.constructs import agent_config, certificates
-from synth.constructs.role_secrets import databases_json, secrets
-from synth.settings.load import from_mapping
+from kube_flask.synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS, TLS_KEYS
+from kube_flask.synth.constructs import agent_config, certificates
+from kube_flask.synth.constructs.role_secrets import databases_json, secrets
+from kube_flask.synth.settings.load import from_mapping
 
 SHOP = {"databases": {"shop": {}}}
 

@@ -7,10 +7,10 @@ from cdk8s import App, Chart
 
 from ha.databases.declared import Declared
 from ha.databases.secret_copies import COPY_OF, LOGIN, OWNER
-from synth.constructs import agent_config
-from synth.constructs.postgres_cluster import PostgresCluster
-from synth.constructs.secret_copies import secret_copy_warnings
-from synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.constructs import agent_config
+from kube_flask.synth.constructs.postgres_cluster import PostgresCluster
+from kube_flask.synth.constructs.secret_copies import secret_copy_warnings
+from kube_flask.synth.settings.load import UsageError, from_mapping
 
 SHOP = {"databases": {"shop": {}}, "roles": {"shop": {"namespaces": ["web", "pg", "web"]}}}
 

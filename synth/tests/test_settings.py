@@ -11,11 +11,11 @@ import pytest
 
 from ha.base.settings import RETIRED, Secrets
 from ha.base.settings import Settings as AgentSettings
-from synth import reference
-from synth.settings import Settings, SettingsError, derive
-from synth.settings.load import UsageError, load, settings_of
-from synth.settings.quantity import cpu_cores, memory_bytes
-from synth.settings.timing import BASELINE, PROFILES, Timing
+from kube_flask.synth import reference
+from kube_flask.synth.settings import Settings, SettingsError, derive
+from kube_flask.synth.settings.load import UsageError, load, settings_of
+from kube_flask.synth.settings.quantity import cpu_cores, memory_bytes
+from kube_flask.synth.settings.timing import BASELINE, PROFILES, Timing
 from synth.tests.platform import ha_json
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "settings.md"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from synth.settings.load import UsageError, load
+from kube_flask.synth.settings.load import UsageError, load
 
 
 def sizes(settings):

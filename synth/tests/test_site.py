@@ -2,9 +2,9 @@
 
 import pytest
 
-from synth.constructs import backup_config
-from synth.constructs.agent_config import ha_json
-from synth.settings.load import UsageError, load
+from kube_flask.synth.constructs import backup_config
+from kube_flask.synth.constructs.agent_config import ha_json
+from kube_flask.synth.settings.load import UsageError, load
 
 BUCKET = ["backup.kind=gcs", "backup.bucket=acme-db", "backup.passphrase_secret=passphrase"]
 WEST = ["site.name=west", "site.first=east"]

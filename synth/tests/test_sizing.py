@@ -9,11 +9,11 @@ import pytest
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from ha.postgres.config.alter_system import sizes
-from synth.settings import Settings, derive, parameters
-from synth.settings.derived_parameters import of_pod, of_volume
-from synth.settings.load import UsageError, load
-from synth.settings.presets import PRESETS
-from synth.settings.warnings.sizing import DEFAULT_RESERVED, sizing_notes
+from kube_flask.synth.settings import Settings, derive, parameters
+from kube_flask.synth.settings.derived_parameters import of_pod, of_volume
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.presets import PRESETS
+from kube_flask.synth.settings.warnings.sizing import DEFAULT_RESERVED, sizing_notes
 from synth.tests.platform import ha_json
 
 LARGE = ("postgres.resources.cpu=16", "postgres.resources.memory=64Gi", "storage.size=2Ti")
@@ -76,7 +76,7 @@ def test_a_small_read_replica_has_its_own_memory_but_the_primarys_worker_limit()
 
 
 def test_only_what_follows_from_the_resources_restarts_the_instances() -> None:
-    from synth.constructs.agent_config import data, read_at_start
+    from kube_flask.synth.constructs.agent_config import data, read_at_start
 
     large = load(sets=LARGE)
     assert parameters.read_at_start(of_volume(large)) == {}
@@ -93,7 +93,7 @@ def test_only_what_follows_from_the_resources_restarts_the_instances() -> None:
 
 
 def test_agents_of_earlier_releases_see_no_derived_value() -> None:
-    from synth.constructs.agent_config import data
+    from kube_flask.synth.constructs.agent_config import data
 
     small, large = data(Settings()), data(load(sets=LARGE))
     assert [name for name in large if large[name] != small[name]] == ["sizing.json"]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from synth.constructs.certificates import names, schedule
-from synth.settings.load import UsageError, load
+from kube_flask.synth.constructs.certificates import names, schedule
+from kube_flask.synth.settings.load import UsageError, load
 from synth.tests.platform import synthesized
 
 

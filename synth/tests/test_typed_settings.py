@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from synth import typed_settings
-from synth.settings import typed_dicts
-from synth.settings.load import from_mapping
+from kube_flask.synth import typed_settings
+from kube_flask.synth.settings import typed_dicts
+from kube_flask.synth.settings.load import from_mapping
 
 ROOT = Path(__file__).parents[2]
 VALID = {

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from synth.constructs import unbound_claims
+from kube_flask.synth.constructs import unbound_claims
 
 LABELS = {"app.kubernetes.io/name": "postgres"}
 CLAIM, POD = "persistentvolumeclaims/data-postgres-0", "pods/postgres-0"

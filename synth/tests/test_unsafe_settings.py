@@ -2,8 +2,8 @@
 
 import pytest
 
-from synth.settings.load import UsageError, from_mapping
-from synth.settings.prune_protection import is_copy
+from kube_flask.synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.settings.prune_protection import is_copy
 from synth.tests.platform import warnings
 
 AWS = "service.beta.kubernetes.io/aws-load-balancer-"

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.manifests import documents
-from cluster.settings import Settings
-from cluster.shell import Shell
 from e2e.support.release import sources_of
+from kube_flask.base.manifests import documents
+from kube_flask.base.settings import Settings
+from kube_flask.base.shell import Shell
 
 pytestmark = [pytest.mark.full, pytest.mark.upgrade]
 

@@ -5,8 +5,8 @@ from argparse import Namespace
 
 import pytest
 
-from synth.constructs import create_secret, used_secrets
-from synth.constructs.used_secrets import ANNOTATION
+from kube_flask.synth.constructs import create_secret, used_secrets
+from kube_flask.synth.constructs.used_secrets import ANNOTATION
 
 DATA, STORE = "persistentvolumeclaims/data-postgres-0", "persistentvolumeclaims/store-backup-0"
 OTHERS = {name: {"user": name, "password": "{plain}"} for name in ("main-backup", "db-shop")}

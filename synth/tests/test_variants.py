@@ -11,15 +11,15 @@ import pytest
 import yaml
 
 from app.settings import Settings as Application
-from cluster.gke.settings import GkeSettings
 from ha.base.failpoints import FAILPOINTS
 from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from ha.net.certificate_reload import CERTIFICATE, KEY
 from ha.net.tls import CA_FILE, MOUNTED
-from synth.output import write
-from synth.settings.load import load
-from synth.settings.quantity import cpu_cores, memory_mb
+from kube_flask.gke.settings import GkeSettings
+from kube_flask.synth.output import write
+from kube_flask.synth.settings.load import load
+from kube_flask.synth.settings.quantity import cpu_cores, memory_mb
 from synth.tests.platform import DEMO, Platform, config, ha_json, synthesized
 
 Variant = Callable[[str], Platform]
@@ -156,7 +156,7 @@ def test_single_node_with_a_rollout_fits_on_two_cores(variant: Variant) -> None:
 def test_hard_zone_spread_limits_each_zone_but_tolerates_a_failed_zone(
     nodes: int, pods_per_zone: dict[str, int], schedulable: str
 ) -> None:
-    from synth.constructs.scheduling import zone_spread
+    from kube_flask.synth.constructs.scheduling import zone_spread
 
     hard, soft = zone_spread("postgres", hard_for=nodes)
     assert (hard.when_unsatisfiable, hard.node_taints_policy) == ("DoNotSchedule", "Honor")

@@ -5,18 +5,18 @@ from pathlib import Path
 
 import pytest
 
-from synth.output import refuse_unusable
-from synth.settings import RELEASE, Settings
-from synth.settings.load import UsageError, load
-from synth.settings.parameter_values import known
-from synth.settings.versions import MAJORS, package_for
+from kube_flask.synth.output import refuse_unusable
+from kube_flask.synth.settings import RELEASE, Settings
+from kube_flask.synth.settings.load import UsageError, load
+from kube_flask.synth.settings.parameter_values import known
+from kube_flask.synth.settings.versions import MAJORS, package_for
 
 ROOT = Path(__file__).parents[2]
 P = "postgres.parameters."
 NUMBER = re.compile(rf"(?<![\w.])(?:pg)?(?:{'|'.join(map(str, MAJORS))})(?!\w)")
 """Matches a major version as a number, in a path or in a package name, but not as part of 0.17.1."""
 UNRELATED = {
-    ("cluster/importer/release.py", "DEFAULT_MAJOR_SINCE"),
+    ("kube_flask/commands/import_/release.py", "DEFAULT_MAJOR_SINCE"),
     ("synth/constructs/restore_test.py", "MINUTE = 17"),
     ("synth/settings/timing.py", "postgresql-repmgr 17"),
 }

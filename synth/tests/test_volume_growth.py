@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from synth.settings import derived_parameters
-from synth.settings.load import UsageError, load
+from kube_flask.synth.settings import derived_parameters
+from kube_flask.synth.settings.load import UsageError, load
 from synth.tests.platform import Platform
 
 FIXED = ["name=shop", "backup.kind=volume", "postgres.readers=1"]

@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from chaos.bench.plan import DOWNTIME
-from chaos.bench.records import Record, Setup
-from chaos.bench.session import Session
-from chaos.progress import SILENT
+from kube_flask.chaos.bench.plan import DOWNTIME
+from kube_flask.chaos.bench.records import Record, Setup
+from kube_flask.chaos.bench.session import Session
+from kube_flask.chaos.progress import SILENT
 
 SETUP = Setup("1.2.0", "safe", "kube-flask/postgres:a", "4.0.7", "Test CPU, 2 cores")
 

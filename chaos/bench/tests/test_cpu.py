@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.bench import cpu_databases, records, report
-from chaos.bench.cpu import pgpool_share
-from chaos.bench.overhead import Spent, Usage, spent, tps_in
-from chaos.bench.plan import CPU, DATABASES, OURS, RECONNECT, REQUEST
-from chaos.bench.session import RECORDS
 from chaos.bench.tests.made import SETUP, record, session_in
-from chaos.target import TargetError
+from kube_flask.chaos.bench import cpu_databases, records, report
+from kube_flask.chaos.bench.cpu import pgpool_share
+from kube_flask.chaos.bench.overhead import Spent, Usage, spent, tps_in
+from kube_flask.chaos.bench.plan import CPU, DATABASES, OURS, RECONNECT, REQUEST
+from kube_flask.chaos.bench.session import RECORDS
+from kube_flask.chaos.target import TargetError
 
 BEFORE = {
     ("poolers", "a", 1): Usage(0, 5, 0),

@@ -8,23 +8,23 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
-from chaos.bench import downtime
-from chaos.bench.overhead import Usage, idle_outcome
-from chaos.bench.patroni import Sizing, manifests
-from chaos.bench.plan import FAULTS
-from chaos.bench.platforms import PATRONI_PORTS, SERVICE_PORT, WORKLOAD, KubeFlask, Patroni
-from chaos.bench.size import fill
-from chaos.bench.sql import run_alone
-from chaos.bench.writer import SteadyWriter
-from chaos.clients.postgres import Endpoint, Login, Session
 from chaos.faults.tests.fakes import FakeCluster, pod
-from chaos.observers.recorder import DEADLINE
-from chaos.progress import SILENT
-from chaos.run import Recording
-from chaos.target import TargetFacts
-from chaos.targets.health import Server
-from chaos.targets.kind_entry import TEST_PORTS
-from chaos.targets.loads.bulk import ROWS_PER_MB
+from kube_flask.chaos.bench import downtime
+from kube_flask.chaos.bench.overhead import Usage, idle_outcome
+from kube_flask.chaos.bench.patroni import Sizing, manifests
+from kube_flask.chaos.bench.plan import FAULTS
+from kube_flask.chaos.bench.platforms import PATRONI_PORTS, SERVICE_PORT, WORKLOAD, KubeFlask, Patroni
+from kube_flask.chaos.bench.size import fill
+from kube_flask.chaos.bench.sql import run_alone
+from kube_flask.chaos.bench.writer import SteadyWriter
+from kube_flask.chaos.clients.postgres import Endpoint, Login, Session
+from kube_flask.chaos.observers.recorder import DEADLINE
+from kube_flask.chaos.progress import SILENT
+from kube_flask.chaos.run import Recording
+from kube_flask.chaos.target import TargetFacts
+from kube_flask.chaos.targets.health import Server
+from kube_flask.chaos.targets.kind_entry import TEST_PORTS
+from kube_flask.chaos.targets.loads.bulk import ROWS_PER_MB
 
 
 @pytest.fixture
@@ -41,7 +41,8 @@ def platform(request, cluster, monkeypatch):
         found = KubeFlask(None)
         found.control, found._access = cluster.control(), access
         monkeypatch.setattr(
-            "chaos.targets.kind.KindTarget.facts", lambda _: TargetFacts(("db-0",), 1, "1", "safe", 3)
+            "kube_flask.chaos.targets.kind.KindTarget.facts",
+            lambda _: TargetFacts(("db-0",), 1, "1", "safe", 3),
         )
     monkeypatch.setattr(found, "servers", lambda: [Server("db-0", "standby"), Server("db-1", "primary")])
     return found
@@ -61,7 +62,7 @@ def test_a_drain_spares_the_other_platform(platform, cluster, monkeypatch):
 
 
 def test_the_client_uses_tls_through_the_service(platform, monkeypatch):
-    monkeypatch.setattr("chaos.bench.platforms.LocalLoad", lambda workloads, *_: workloads)
+    monkeypatch.setattr("kube_flask.chaos.bench.platforms.LocalLoad", lambda workloads, *_: workloads)
     [writer] = platform.load(SimpleNamespace(workloads={WORKLOAD: 10}), "run")(None)
     assert writer._servers._login.options["sslmode"] == "require"
     assert [end.port for end in writer._servers._order] == [SERVICE_PORT]
@@ -80,8 +81,8 @@ def test_an_interrupted_run_heals_its_node(platform, cluster, fault, tmp_path, m
             raise KeyboardInterrupt
 
     monkeypatch.setattr(Recording, "wait_steady", wait_steady)
-    monkeypatch.setattr("chaos.bench.fault_run.BEFORE_S", 0)
-    monkeypatch.setattr("chaos.run.BENCHMARK_LOOPS", 1)
+    monkeypatch.setattr("kube_flask.chaos.bench.fault_run.BEFORE_S", 0)
+    monkeypatch.setattr("kube_flask.chaos.run.BENCHMARK_LOOPS", 1)
     monkeypatch.setattr(platform, "observers", list)
     monkeypatch.setattr(platform, "load", lambda *_: lambda _: nullcontext(SimpleNamespace(counts=dict)))
     with pytest.raises(KeyboardInterrupt):
@@ -127,8 +128,8 @@ def test_idle_usage_is_summed_by_part_unless_a_container_restarted():
 
 
 def test_the_data_is_loaded_in_batches(postgres, monkeypatch):
-    monkeypatch.setattr("chaos.bench.size.BATCH_MB", 2)
-    monkeypatch.setattr("chaos.bench.size.BATCH_TABLES", 2)
+    monkeypatch.setattr("kube_flask.chaos.bench.size.BATCH_MB", 2)
+    monkeypatch.setattr("kube_flask.chaos.bench.size.BATCH_TABLES", 2)
     fill([postgres.endpoint], postgres.login, 3, 3, SILENT)
     counts = (
         "SELECT count(*), max(n), (SELECT count(*) FROM pg_tables WHERE tablename ~ '^small_') FROM large"

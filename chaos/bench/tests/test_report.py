@@ -4,12 +4,22 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.bench import records, report, tables
-from chaos.bench.plan import DOWNTIME, HEADLINE, IDLE, NODE_LOCAL, OURS, OVERHEAD, PATRONI, RECOVERY, ROUTES
-from chaos.bench.recovery import split_at_heal
 from chaos.bench.tests.made import SETUP, record, runs
 from chaos.checkers.tests.test_recovery import attempts
-from chaos.report.results import ReportError
+from kube_flask.chaos.bench import records, report, tables
+from kube_flask.chaos.bench.plan import (
+    DOWNTIME,
+    HEADLINE,
+    IDLE,
+    NODE_LOCAL,
+    OURS,
+    OVERHEAD,
+    PATRONI,
+    RECOVERY,
+    ROUTES,
+)
+from kube_flask.chaos.bench.recovery import split_at_heal
+from kube_flask.chaos.report.results import ReportError
 
 BOTH = runs("pod-lost", OURS, [0.5, 0.7]) + runs("pod-lost", PATRONI, [3.0, 4.2])
 MARKED = f"before\n{report.BEGIN}\nold\n{report.END}\nafter\n"

@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.bench import records
-from chaos.bench.plan import command_line
-from chaos.bench.session import RECORDS, Outcome
 from chaos.bench.tests.made import SETUP, session_in
-from chaos.cli import _parser
-from chaos.progress import RunError
-from chaos.report.results import ReportError
+from kube_flask.chaos.bench import records
+from kube_flask.chaos.bench.plan import command_line
+from kube_flask.chaos.bench.session import RECORDS, Outcome
+from kube_flask.chaos.cli import _parser
+from kube_flask.chaos.progress import RunError
+from kube_flask.chaos.report.results import ReportError
 
 VALID, INVALID = Outcome({"downtime": 1}, ""), Outcome({}, "", invalid_because=("Too busy.",))
 

@@ -5,7 +5,7 @@ from random import Random
 
 from hypothesis import strategies as st
 
-from chaos.events import (
+from kube_flask.chaos.events import (
     Budget,
     Decision,
     Event,

@@ -3,13 +3,13 @@
 from collections.abc import Callable, Sized
 from typing import Any
 
-from chaos.checkers import acknowledged, authority, budget, disruption, gaps, recovery, status
-from chaos.checkers.history_index import HistoryIndex
 from chaos.checkers.tests import reference as slow
 from chaos.checkers.tests import reference_time as slow_time
 from chaos.checkers.tests.reference import Events
-from chaos.checkers.verdict import Finding
-from chaos.events import Operation, Read
+from kube_flask.chaos.checkers import acknowledged, authority, budget, disruption, gaps, recovery, status
+from kube_flask.chaos.checkers.history_index import HistoryIndex
+from kube_flask.chaos.checkers.verdict import Finding
+from kube_flask.chaos.events import Operation, Read
 
 Answer = tuple[int, dict[str, float]]
 """The number of violations, and the measured figures."""

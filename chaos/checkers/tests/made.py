@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from chaos.checkers.history_index import HistoryIndex
-from chaos.events import Event, FaultMark, Health, Operation, Outcome, Present, Read, Run, Sample
+from kube_flask.chaos.checkers.history_index import HistoryIndex
+from kube_flask.chaos.events import Event, FaultMark, Health, Operation, Outcome, Present, Read, Run, Sample
 
 __all__ = ["RUN", "acks", "fault", "holds", "indexed", "op", "primary", "read", "standby", "well"]
 

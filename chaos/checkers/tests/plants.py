@@ -5,7 +5,7 @@ from dataclasses import replace
 from random import Random
 
 from chaos.checkers.tests.system import MEMBERS
-from chaos.events import (
+from kube_flask.chaos.events import (
     Budget,
     Decision,
     Event,

@@ -7,18 +7,8 @@ generated histories, so a mistake would have to be made twice to stay hidden.
 import math
 from collections.abc import Sequence
 
-from chaos.checkers.budget import SETTLED_S
-from chaos.events import (
-    Budget,
-    Event,
-    Eviction,
-    FaultMark,
-    Health,
-    Operation,
-    Present,
-    Read,
-    Run,
-)
+from kube_flask.chaos.checkers.budget import SETTLED_S
+from kube_flask.chaos.events import Budget, Event, Eviction, FaultMark, Health, Operation, Present, Read, Run
 
 Events = Sequence[Event]
 

@@ -8,7 +8,7 @@ import math
 from collections.abc import Sequence
 
 from chaos.checkers.tests.reference import Events, in_time, present, rows, run_of, table
-from chaos.events import Decision, FaultMark, Operation, Read, Sample, Status
+from kube_flask.chaos.events import Decision, FaultMark, Operation, Read, Sample, Status
 
 Reign = tuple[tuple[int, int], str, float]
 

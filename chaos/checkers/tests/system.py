@@ -2,7 +2,7 @@
 
 from random import Random
 
-from chaos.events import (
+from kube_flask.chaos.events import (
     Budget,
     Event,
     Eviction,

@@ -2,7 +2,8 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.acknowledged import (
+from chaos.checkers.tests.made import holds, indexed, op, read
+from kube_flask.chaos.checkers.acknowledged import (
     convergence,
     duplicated,
     fresh_reads,
@@ -12,9 +13,8 @@ from chaos.checkers.acknowledged import (
     stale_read,
     unexpected,
 )
-from chaos.checkers.tests.made import holds, indexed, op, read
-from chaos.checkers.verdict import EXAMPLES
-from chaos.events import Event, Outcome, Present, Read
+from kube_flask.chaos.checkers.verdict import EXAMPLES
+from kube_flask.chaos.events import Event, Outcome, Present, Read
 
 
 @pytest.mark.parametrize(

@@ -4,10 +4,10 @@ from random import Random
 import pytest
 from hypothesis import given
 
-from chaos.checkers.judge import CHECKERS
 from chaos.checkers.tests.arbitrary import SIZES, arbitrary, histories
 from chaos.checkers.tests.compare import FAST, SLOW, fast, obvious
 from chaos.checkers.tests.reference import Events
+from kube_flask.chaos.checkers.judge import CHECKERS
 
 SEEDS = 140
 """The number of random histories. This many were enough to detect every bug deliberately put into a checker."""

@@ -2,10 +2,10 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.authority import deposed_answer, outside_newest_history
-from chaos.checkers.history_index import HistoryIndex
 from chaos.checkers.tests.made import RUN, acks, fault, holds, indexed, op, primary, read, standby, well
-from chaos.events import Event, Sample
+from kube_flask.chaos.checkers.authority import deposed_answer, outside_newest_history
+from kube_flask.chaos.checkers.history_index import HistoryIndex
+from kube_flask.chaos.events import Event, Sample
 
 OLD: list[Event] = [primary("a", 1), op("first", 1.5, server="a"), *fault(2)]
 NEW: list[Event] = [primary("b", 4, timeline=2), op("new", 4.5, server="b")]

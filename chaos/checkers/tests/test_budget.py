@@ -1,8 +1,8 @@
 import pytest
 
-from chaos.checkers.budget import BLIND, SETTLED_S, budget, eviction
 from chaos.checkers.tests.made import fault, indexed, well
-from chaos.events import Budget, Event, Eviction, Health
+from kube_flask.chaos.checkers.budget import BLIND, SETTLED_S, budget, eviction
+from kube_flask.chaos.events import Budget, Event, Eviction, Health
 
 
 def look(at: float, current: int = 3, expected: int = 3) -> Budget:

@@ -3,12 +3,12 @@ from random import Random
 
 import pytest
 
-from chaos.checkers.disruption import bulk_load, ended_session, failover
-from chaos.checkers.judge import judge
 from chaos.checkers.tests.made import indexed, op, primary
 from chaos.checkers.tests.plants import bound
 from chaos.checkers.tests.system import good
-from chaos.events import SESSION_ENDED, Decision, Event
+from kube_flask.chaos.checkers.disruption import bulk_load, ended_session, failover
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.events import SESSION_ENDED, Decision, Event
 
 
 def election(at: float) -> Decision:

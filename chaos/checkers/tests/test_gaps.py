@@ -3,9 +3,9 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.gaps import gaps, phases, redundancy, steps_of, waits
 from chaos.checkers.tests.made import acks, fault, indexed, op, well
-from chaos.events import Decision, Event, Health, PoolView
+from kube_flask.chaos.checkers.gaps import gaps, phases, redundancy, steps_of, waits
+from kube_flask.chaos.events import Decision, Event, Health, PoolView
 
 END = well(50)
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.judge import judge
-from chaos.history import stream
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.history import stream
 
 FOLDER = Path(__file__).parent / "histories"
 EXPECTED = {

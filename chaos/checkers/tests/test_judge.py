@@ -7,12 +7,23 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from chaos.checkers.gaps import LATE_S
-from chaos.checkers.judge import CHECKERS, Verdict, judge
 from chaos.checkers.tests.plants import PLANTS, Plant, bound, of
 from chaos.checkers.tests.system import good
-from chaos.deadlines import DEADLINES
-from chaos.events import Budget, Event, FaultMark, Health, Machine, Operation, Present, Read, Run, Sample
+from kube_flask.chaos.checkers.gaps import LATE_S
+from kube_flask.chaos.checkers.judge import CHECKERS, Verdict, judge
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import (
+    Budget,
+    Event,
+    FaultMark,
+    Health,
+    Machine,
+    Operation,
+    Present,
+    Read,
+    Run,
+    Sample,
+)
 
 RANDOMS = st.integers(0, 10_000).map(Random)
 FEW = max(1, settings().max_examples // 3)

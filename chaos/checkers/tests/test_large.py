@@ -8,11 +8,11 @@ from types import SimpleNamespace
 
 import pytest
 
-import chaos.events
-from chaos.checkers.judge import judge
+import kube_flask.chaos.events
 from chaos.checkers.tests.system import BOUNDS, MEMBERS
-from chaos.events import Event, Health, Operation, Present, Read, Run, Sample, dump
-from chaos.history import stream
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.events import Event, Health, Operation, Present, Read, Run, Sample, dump
+from kube_flask.chaos.history import stream
 
 SECONDS_PER_OPERATION = 30 / 1_000_000
 BYTES_PER_OPERATION = 1_000_000_000 / 1_000_000
@@ -71,7 +71,7 @@ def test_a_large_history_is_judged_in_little_memory(tmp_path: Path, monkeypatch:
     # Use a private table of interned strings. Python's own holds megabytes under pytest and is copied whenever it fills
     # up, which would distort the memory measurement.
     monkeypatch.setattr(
-        chaos.events, "sys", SimpleNamespace(intern=lambda text: interned.setdefault(text, text))
+        kube_flask.chaos.events, "sys", SimpleNamespace(intern=lambda text: interned.setdefault(text, text))
     )
     tracemalloc.start()
     try:

@@ -4,9 +4,9 @@ import math
 
 import pytest
 
-from chaos.checkers.recovery import CLIENTS, recovery_times
-from chaos.clients import application
-from chaos.events import Operation
+from kube_flask.chaos.checkers.recovery import CLIENTS, recovery_times
+from kube_flask.chaos.clients import application
+from kube_flask.chaos.events import Operation
 
 FAULT = 100.0
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.checkers.restored import Call, restored
-from chaos.events import Operation, Outcome
+from kube_flask.chaos.checkers.restored import Call, restored
+from kube_flask.chaos.events import Operation, Outcome
 
 CALL = Call(begun=10.0, returned=10.5)
 

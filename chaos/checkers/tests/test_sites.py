@@ -1,7 +1,7 @@
 import pytest
 
-from chaos.checkers.sites import acknowledged_by_former_site
-from chaos.events import Operation
+from kube_flask.chaos.checkers.sites import acknowledged_by_former_site
+from kube_flask.chaos.events import Operation
 
 SWITCHES = [(0.0, "east"), (10.0, "west"), (30.0, "east")]
 

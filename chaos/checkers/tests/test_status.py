@@ -5,12 +5,12 @@ from random import Random
 
 import pytest
 
-from chaos.checkers.history_index import STATUS_OBSERVED
-from chaos.checkers.judge import judge
-from chaos.checkers.status import false_healthy, unsampled
 from chaos.checkers.tests.made import fault, indexed, op, standby, well
 from chaos.checkers.tests.system import good
-from chaos.events import Decision, Read, Sample, Status, dump, parse
+from kube_flask.chaos.checkers.history_index import STATUS_OBSERVED
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.checkers.status import false_healthy, unsampled
+from kube_flask.chaos.events import Decision, Read, Sample, Status, dump, parse
 
 OBSERVED = Decision("chaos", 0.0, STATUS_OBSERVED)
 

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from chaos.clients.generator import Generator, Task, Workload
-from chaos.events import Attempt, Operation, Read
-from chaos.history import History, read
+from kube_flask.chaos.clients.generator import Generator, Task, Workload
+from kube_flask.chaos.events import Attempt, Operation, Read
+from kube_flask.chaos.history import History, read
 
 PATIENCE_S = 20
 

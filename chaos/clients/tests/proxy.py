@@ -5,7 +5,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
-from chaos.clients.postgres import Endpoint
+from kube_flask.chaos.clients.postgres import Endpoint
 
 COMMITTED = b"C\x00\x00\x00\x0bCOMMIT\x00"
 ROLLED_BACK = b"C\x00\x00\x00\x0dROLLBACK\x00"

@@ -11,10 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.gaps import LATE_S, quantile
-from chaos.clients import generator
-from chaos.clients.generator import DEADLINE, Generator, LocalLoad, in_thread, wait_for_fd
-from chaos.clients.ledger import Ledger, LedgerReads, Probe
 from chaos.clients.tests.driving import (
     PATIENCE_S,
     FakeWorkload,
@@ -25,9 +21,13 @@ from chaos.clients.tests.driving import (
     recorded,
 )
 from chaos.conftest import Postgres
-from chaos.events import Attempt, Decision, Operation, Read
-from chaos.history import History, read
-from chaos.target import TargetError
+from kube_flask.chaos.checkers.gaps import LATE_S, quantile
+from kube_flask.chaos.clients import generator
+from kube_flask.chaos.clients.generator import DEADLINE, Generator, LocalLoad, in_thread, wait_for_fd
+from kube_flask.chaos.clients.ledger import Ledger, LedgerReads, Probe
+from kube_flask.chaos.events import Attempt, Decision, Operation, Read
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.target import TargetError
 
 PROMISED_S = 0.01
 
@@ -277,9 +277,9 @@ def test_an_error_of_the_runner_is_not_hidden_by_its_clients(tmp_path: Path) -> 
 ORPHANED = """
 import os, sys
 from pathlib import Path
-from chaos.clients.generator import LocalLoad
+from kube_flask.chaos.clients.generator import LocalLoad
 from chaos.clients.tests.driving import FakeWorkload
-from chaos.history import History
+from kube_flask.chaos.history import History
 
 if __name__ == "__main__":
     with History(Path(sys.argv[1])) as history, LocalLoad([FakeWorkload()], history, "r") as load:

@@ -5,15 +5,15 @@ from contextlib import AbstractContextManager, closing
 import psycopg2
 import pytest
 
-from chaos.clients import ledger as stored
-from chaos.clients.generator import DEADLINE
-from chaos.clients.ledger import Ledger, LedgerReads, Probe, forget, prepare, rows
-from chaos.clients.postgres import Endpoint, alive, parameters
 from chaos.clients.tests.driving import attempt, drive, eventually
 from chaos.clients.tests.proxy import COMMITTED, ROLLED_BACK, rewriting_proxy
 from chaos.conftest import Postgres
-from chaos.events import Attempt
 from ha.tests.local_postgres import free_port
+from kube_flask.chaos.clients import ledger as stored
+from kube_flask.chaos.clients.generator import DEADLINE
+from kube_flask.chaos.clients.ledger import Ledger, LedgerReads, Probe, forget, prepare, rows
+from kube_flask.chaos.clients.postgres import Endpoint, alive, parameters
+from kube_flask.chaos.events import Attempt
 
 Make = Callable[..., Ledger]
 

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.clients.patient import SESSIONS, PatientLedger, PatientLogins
 from chaos.conftest import Postgres
-from chaos.events import LOGIN_FAILED, SESSION_ENDED, Attempt
-from chaos.observers.recorder import DEADLINE
+from kube_flask.chaos.clients.patient import SESSIONS, PatientLedger, PatientLogins
+from kube_flask.chaos.events import LOGIN_FAILED, SESSION_ENDED, Attempt
+from kube_flask.chaos.observers.recorder import DEADLINE
 
 NAME = "patient-test"
 Make = Callable[..., PatientLedger]

@@ -7,11 +7,11 @@ from dataclasses import replace
 import psycopg2
 import pytest
 
-from chaos.clients.postgres import Endpoint, Login, Servers, parameters
 from chaos.clients.tests.driving import drive
 from chaos.conftest import Postgres
-from chaos.observers.recorder import outcome_of
 from ha.tests.local_postgres import free_port
+from kube_flask.chaos.clients.postgres import Endpoint, Login, Servers, parameters
+from kube_flask.chaos.observers.recorder import outcome_of
 
 
 def test_the_server_that_accepted_the_connection_is_tried_first(postgres: Postgres) -> None:

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients import ledger as module
-from chaos.clients.generator import Task
-from chaos.clients.ledger import RETRY_PAUSES_S, Ledger
-from chaos.clients.postgres import Session
 from chaos.clients.tests.driving import drive, operations, recorded
 from chaos.conftest import Postgres
-from chaos.events import RETRY, Attempt, Outcome, Read
+from kube_flask.chaos.clients import ledger as module
+from kube_flask.chaos.clients.generator import Task
+from kube_flask.chaos.clients.ledger import RETRY_PAUSES_S, Ledger
+from kube_flask.chaos.clients.postgres import Session
+from kube_flask.chaos.events import RETRY, Attempt, Outcome, Read
 
 UNKNOWN = Attempt("unknown")
 

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients.generator import Generator, Task
-from chaos.clients.scheduling import prefer_this_process, prefer_thread, priority_initializer
 from chaos.clients.tests.driving import FakeWorkload, acknowledged, eventually, recorded
-from chaos.events import Attempt
-from chaos.history import History
+from kube_flask.chaos.clients.generator import Generator, Task
+from kube_flask.chaos.clients.scheduling import prefer_this_process, prefer_thread, priority_initializer
+from kube_flask.chaos.events import Attempt
+from kube_flask.chaos.history import History
 
 
 def policy(native_id: int) -> int:

@@ -7,9 +7,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from chaos.clients.tests.driving import attempt, drive
-from chaos.clients.todos import BROWSERS, TodoReads, Todos
-from chaos.events import Attempt
 from ha.tests.local_postgres import free_port
+from kube_flask.chaos.clients.todos import BROWSERS, TodoReads, Todos
+from kube_flask.chaos.events import Attempt
 
 REQUESTS: list[tuple[str, str, str | None]] = []
 """The method, Connection header and cookie of every request."""

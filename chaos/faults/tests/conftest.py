@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from chaos.faults.control import RUN_S, FaultError
+from kube_flask.chaos.faults.control import RUN_S, FaultError
 
 NEEDED = ("unshare", "nsenter", "iptables", "ip6tables", "ip", "pgrep")
 as_root = pytest.mark.skipif(

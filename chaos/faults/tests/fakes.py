@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import cast
 
-from chaos.faults.control import RUN_S, Control, FaultError
-from chaos.kube import Kube, KubeError, NodeInfo, PodInfo
+from kube_flask.chaos.faults.control import RUN_S, Control, FaultError
+from kube_flask.chaos.kube import Kube, KubeError, NodeInfo, PodInfo
 
 __all__ = ["FakeCluster", "pod"]
 

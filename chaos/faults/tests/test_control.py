@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from chaos.faults import kind_nodes
-from chaos.faults.control import NODE, FaultError, injection_time, script
-from chaos.faults.kind_nodes import DockerNodes, Shell, free_below
+from kube_flask.chaos.faults import kind_nodes
+from kube_flask.chaos.faults.control import NODE, FaultError, injection_time, script
+from kube_flask.chaos.faults.kind_nodes import DockerNodes, Shell, free_below
 
 
 @pytest.fixture

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from chaos.faults.control import FaultError
-from chaos.faults.disks import SCRIPT
 from chaos.faults.tests.conftest import LocalShell, sh
+from kube_flask.chaos.faults.control import FaultError
+from kube_flask.chaos.faults.disks import SCRIPT
 
 NEEDED = ("losetup", "mkfs.ext4", "fsfreeze", "findmnt", "flock", "perl")
 pytestmark = pytest.mark.skipif(

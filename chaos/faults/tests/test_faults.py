@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients.scheduling import at_once
-from chaos.faults import nodes
-from chaos.faults.control import FaultError
-from chaos.faults.heal import heal_all
-from chaos.faults.kinds import KINDS
-from chaos.faults.nodes import CORDONED, MANIFEST_ASIDE, MANIFEST_BACK, NodeDrained, to_evict
 from chaos.faults.tests.conftest import sh
 from chaos.faults.tests.fakes import FakeCluster, pod
-from chaos.target import TargetError, wait_until
+from kube_flask.chaos.clients.scheduling import at_once
+from kube_flask.chaos.faults import nodes
+from kube_flask.chaos.faults.control import FaultError
+from kube_flask.chaos.faults.heal import heal_all
+from kube_flask.chaos.faults.kinds import KINDS
+from kube_flask.chaos.faults.nodes import CORDONED, MANIFEST_ASIDE, MANIFEST_BACK, NodeDrained, to_evict
+from kube_flask.chaos.target import TargetError, wait_until
 
 AIMED = {
     "member": "postgres-0",
@@ -227,7 +227,7 @@ def test_heal_all_needs_only_the_clusters_state(cluster: FakeCluster) -> None:
 def test_without_an_api_server_the_rest_is_healed_first(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("chaos.faults.nodes.API_START_S", 0)
+    monkeypatch.setattr("kube_flask.chaos.faults.nodes.API_START_S", 0)
     cluster.answers = False
     cluster.pause("w1")
     with pytest.raises(FaultError, match="did not answer"):
@@ -238,7 +238,7 @@ def test_without_an_api_server_the_rest_is_healed_first(
 def test_the_api_server_is_healed_only_when_it_answers(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("chaos.faults.nodes.API_START_S", 0)
+    monkeypatch.setattr("kube_flask.chaos.faults.nodes.API_START_S", 0)
     fault = KINDS["api-server-stopped"].build(cluster.control(), "cluster")
     cluster.answers = False
     fault.inject()

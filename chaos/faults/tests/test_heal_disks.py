@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from chaos.faults.disks import heal_disks
 from chaos.faults.tests.fakes import FakeCluster, pod
+from kube_flask.chaos.faults.disks import heal_disks
 
 
 class Scheduled(FakeCluster):

@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.clients.postgres import parameters
 from chaos.conftest import Postgres
-from chaos.experiment import KIND_ONLY, NEED_LOOP_DEVICES
-from chaos.faults.control import FaultError
-from chaos.faults.disks import DISK_FAULTS
-from chaos.faults.logins import LOGIN_FAULTS, LoginStorm, SlowLogins
-from chaos.faults.name_servers import DNS_FAULTS
-from chaos.faults.pages import PAGE_FAULTS
-from chaos.observers.sql import Line, QueryFailed
-from chaos.target import wait_until
+from kube_flask.chaos.clients.postgres import parameters
+from kube_flask.chaos.experiment import KIND_ONLY, NEED_LOOP_DEVICES
+from kube_flask.chaos.faults.control import FaultError
+from kube_flask.chaos.faults.disks import DISK_FAULTS
+from kube_flask.chaos.faults.logins import LOGIN_FAULTS, LoginStorm, SlowLogins
+from kube_flask.chaos.faults.name_servers import DNS_FAULTS
+from kube_flask.chaos.faults.pages import PAGE_FAULTS
+from kube_flask.chaos.observers.sql import Line, QueryFailed
+from kube_flask.chaos.target import wait_until
 
 SESSIONS = "SELECT sessions FROM pg_stat_database WHERE datname = current_database()"
 

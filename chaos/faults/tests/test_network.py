@@ -6,8 +6,10 @@ import dataclasses
 import sys
 from pathlib import Path
 
-from chaos.faults.control import ARM, DISARM
-from chaos.faults.network import (
+from chaos.faults.tests.conftest import LocalShell, as_root, sh
+from chaos.faults.tests.fakes import FakeCluster, pod
+from kube_flask.chaos.faults.control import ARM, DISARM
+from kube_flask.chaos.faults.network import (
     ADD_CHAINS,
     CHAIN,
     DNS_DROPPED,
@@ -21,9 +23,7 @@ from chaos.faults.network import (
     restore_text,
     spared,
 )
-from chaos.faults.tests.conftest import LocalShell, as_root, sh
-from chaos.faults.tests.fakes import FakeCluster, pod
-from chaos.kube import NodeInfo
+from kube_flask.chaos.kube import NodeInfo
 
 
 def node(pods: str) -> NodeInfo:

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chaos.events import Event, FaultMark, Run, Sample
-from chaos.experiment import FaultStep
-from chaos.faults.kinds import KINDS
-from chaos.faults.plan import (
+from kube_flask.chaos.events import Event, FaultMark, Run, Sample
+from kube_flask.chaos.experiment import FaultStep
+from kube_flask.chaos.faults.kinds import KINDS
+from kube_flask.chaos.faults.plan import (
     HOLD_S,
     ROLES,
     SPREAD_S,

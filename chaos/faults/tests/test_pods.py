@@ -12,10 +12,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from chaos.faults import pods as process
-from chaos.faults.control import FaultError, injection_time
-from chaos.faults.pods import PROCESSES, SIGNAL, Process, init_processes, parse
 from chaos.faults.tests.conftest import as_root, sh
+from kube_flask.chaos.faults import pods as process
+from kube_flask.chaos.faults.control import FaultError, injection_time
+from kube_flask.chaos.faults.pods import PROCESSES, SIGNAL, Process, init_processes, parse
 
 # A line of the PROCESSES script as seen on kind, with placeholder values in the unused stat fields.
 STAT = "{pid} {container} {comm}) S {parent} 1 1 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 {start} 0 0|{command}"

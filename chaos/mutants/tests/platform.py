@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from chaos.checkers.verdict import Finding, Verdict
-from chaos.events import Run
-from chaos.mutants.table import MUTANTS, Document, changed
-from cluster.manifests import documents
+from kube_flask.base.manifests import documents
+from kube_flask.chaos.checkers.verdict import Finding, Verdict
+from kube_flask.chaos.events import Run
+from kube_flask.chaos.mutants.table import MUTANTS, Document, changed
 
 ROOT = Path(__file__).parents[3]
 DIST = documents(ROOT / "dist")

@@ -6,10 +6,16 @@ import json
 
 import pytest
 
-from chaos.mutants.deploy import ON_DELETE_STRATEGY, Platform, RestoreError, damages_archive, status_problem
-from chaos.mutants.table import MARK, MUTANTS, changed, find, patched
 from chaos.mutants.tests.platform import ORIGINAL, ROOT, of
-from cluster.settings import Settings
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.mutants.deploy import (
+    ON_DELETE_STRATEGY,
+    Platform,
+    RestoreError,
+    damages_archive,
+    status_problem,
+)
+from kube_flask.chaos.mutants.table import MARK, MUTANTS, changed, find, patched
 
 STATUS = {
     "healthy": True,
@@ -55,7 +61,7 @@ def test_unhealthy_status_is_reported_regardless_of_failpoints(
 def platform_with(script, tmp_path, monkeypatch):
     """Return a Platform whose kubectl is this shell script."""
     monkeypatch.setattr(Settings, "kubectl", ("sh", "-c", script, "kubectl"))
-    monkeypatch.setattr("cluster.manifests.folder", lambda settings: ROOT / "dist")
+    monkeypatch.setattr("kube_flask.base.manifests.folder", lambda settings: ROOT / "dist")
     return Platform(Settings(root=tmp_path, cache=tmp_path), tmp_path / "log", print)
 
 

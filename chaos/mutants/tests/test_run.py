@@ -9,7 +9,8 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from chaos.mutants.run import (
+from chaos.mutants.tests.platform import verdict
+from kube_flask.chaos.mutants.run import (
     DOCS,
     JSON,
     UNTRIED,
@@ -25,9 +26,8 @@ from chaos.mutants.run import (
     rows,
     write,
 )
-from chaos.mutants.table import MUTANTS
-from chaos.mutants.tests.platform import verdict
-from chaos.settings import SettingsError
+from kube_flask.chaos.mutants.table import MUTANTS
+from kube_flask.chaos.settings import SettingsError
 
 MUTANT = replace(
     MUTANTS["async"],
@@ -77,9 +77,9 @@ SURVIVED = conclude(ASYNC, iter([verdict(), verdict(), verdict()]))
 def test_an_invalid_control_run_hides_no_lost_write(monkeypatch, found, why):
     invalid = replace(verdict(found), valid=False, invalid_because=("busy",))
     verdicts = [invalid, verdict(), verdict(), verdict("lost")]
-    monkeypatch.setattr("chaos.mutants.run.run_experiment", Mock(side_effect=verdicts))
+    monkeypatch.setattr("kube_flask.chaos.mutants.run.run_experiment", Mock(side_effect=verdicts))
     for name in ("Platform", "_MutantTarget"):
-        monkeypatch.setattr(f"chaos.mutants.run.{name}", MagicMock())
+        monkeypatch.setattr(f"kube_flask.chaos.mutants.run.{name}", MagicMock())
     [outcome] = Trial(MagicMock(), Mock(), is_published=False).outcomes([ASYNC])
     assert outcome.why.endswith(why)
 

@@ -7,10 +7,13 @@ from dataclasses import asdict, replace
 
 import pytest
 
-from chaos.faults.kinds import KINDS
-from chaos.faults.logins import LOGIN_FAULTS
-from chaos.faults.name_servers import DNS_FAULTS
-from chaos.mutants.table import (
+from chaos.mutants.tests.platform import ORIGINAL, ROOT, of
+from ha.base.settings import Secrets, Settings
+from ha.base.tests.test_settings import backup_settings
+from kube_flask.chaos.faults.kinds import KINDS
+from kube_flask.chaos.faults.logins import LOGIN_FAULTS
+from kube_flask.chaos.faults.name_servers import DNS_FAULTS
+from kube_flask.chaos.mutants.table import (
     MARK,
     MUTANTS,
     Mutant,
@@ -20,10 +23,7 @@ from chaos.mutants.table import (
     patched,
     rolled,
 )
-from chaos.mutants.tests.platform import ORIGINAL, ROOT, of
-from chaos.targets.kind_growth import GROWTH
-from ha.base.settings import Secrets, Settings
-from ha.base.tests.test_settings import backup_settings
+from kube_flask.chaos.targets.kind_growth import GROWTH
 
 EVERY = pytest.mark.parametrize("mutant", MUTANTS.values(), ids=MUTANTS)
 GAPS = {

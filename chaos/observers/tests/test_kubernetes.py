@@ -5,11 +5,11 @@ from typing import cast
 
 import pytest
 
-from chaos.events import Budget, Decision, Eviction
-from chaos.history import History, read
-from chaos.kube import ALLOWED, Kube, KubeError, PodInfo
-from chaos.observers import kubernetes
-from chaos.observers.kubernetes import STAMPED, Budgets, Decisions, decision_in, order_of
+from kube_flask.chaos.events import Budget, Decision, Eviction
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.kube import ALLOWED, Kube, KubeError, PodInfo
+from kube_flask.chaos.observers import kubernetes
+from kube_flask.chaos.observers.kubernetes import STAMPED, Budgets, Decisions, decision_in, order_of
 
 LOG = [f"2099-01-01T00:00:0{second}Z 2099-01-01 00:00:00,0 INFO ha.vote won {second}" for second in range(5)]
 

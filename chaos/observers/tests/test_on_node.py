@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients import postgres as client
-from chaos.clients.ledger import prepare
 from chaos.clients.tests.driving import eventually
 from chaos.conftest import Postgres
-from chaos.events import Decision, Event, Operation, Sample
-from chaos.history import History, read
-from chaos.observers import on_node, recorder
-from chaos.observers.on_node import NodeRecorder, collect, in_container
+from kube_flask.chaos.clients import postgres as client
+from kube_flask.chaos.clients.ledger import prepare
+from kube_flask.chaos.events import Decision, Event, Operation, Sample
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.observers import on_node, recorder
+from kube_flask.chaos.observers.on_node import NodeRecorder, collect, in_container
 
 
 @dataclass(frozen=True)

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients.postgres import Endpoint, Login
 from chaos.clients.tests.driving import eventually
 from chaos.conftest import Postgres
-from chaos.events import Sample
-from chaos.history import History, read
-from chaos.observers.sql import Line, QueryFailed, node_samples, query_pool_view, view_of
-from chaos.target import Observer
 from ha.tests.local_postgres import free_port
+from kube_flask.chaos.clients.postgres import Endpoint, Login
+from kube_flask.chaos.events import Sample
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.observers.sql import Line, QueryFailed, node_samples, query_pool_view, view_of
+from kube_flask.chaos.target import Observer
 
 
 @contextmanager
@@ -141,7 +141,7 @@ def test_a_slow_query_keeps_its_session_and_its_late_rows_are_discarded(postgres
 
 
 def test_a_connection_that_stays_silent_is_reopened(monkeypatch):
-    monkeypatch.setattr("chaos.observers.sql.ABANDON_S", 0.1)
+    monkeypatch.setattr("kube_flask.chaos.observers.sql.ABANDON_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as server, line(server.getsockname()[1]) as conn:
         callers = []
         for _ in range(2):

@@ -7,13 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from chaos.checkers.history_index import HistoryIndex
-from chaos.history import History, read
-from chaos.kube import KubeError
-from chaos.observers import status
-from chaos.observers.status import StatusObserver
-from chaos.observers.watch import Watch
-from chaos.target import wait_until
+from kube_flask.chaos.checkers.history_index import HistoryIndex
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.kube import KubeError
+from kube_flask.chaos.observers import status
+from kube_flask.chaos.observers.status import StatusObserver
+from kube_flask.chaos.observers.watch import Watch
+from kube_flask.chaos.target import wait_until
 
 RATE = 20.0
 HEALTHY = """echo '{"healthy": true, "why": []}'"""

@@ -6,10 +6,18 @@ from typing import cast
 import pytest
 
 from chaos.clients.tests.driving import eventually
-from chaos.events import Decision, Health, Machine
-from chaos.history import History, read
-from chaos.observers.watch import RESTORED, HealthObserver, KernelLog, MachineLoad, Watch, cpu_load, ticks
-from chaos.target import Target
+from kube_flask.chaos.events import Decision, Health, Machine
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.observers.watch import (
+    RESTORED,
+    HealthObserver,
+    KernelLog,
+    MachineLoad,
+    Watch,
+    cpu_load,
+    ticks,
+)
+from kube_flask.chaos.target import Target
 
 
 class Observing:
@@ -94,7 +102,7 @@ def test_load_fractions_cover_all_cores(after: list[int], busy: float, steal: fl
 
 
 def test_the_load_of_this_machine_is_sampled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("chaos.observers.watch.MACHINE_S", 0.05)
+    monkeypatch.setattr("kube_flask.chaos.observers.watch.MACHINE_S", 0.05)
     stop = threading.Event()
     with History(tmp_path / "h") as history:
         thread = threading.Thread(target=MachineLoad().observe, args=(history, stop))

@@ -1,7 +1,7 @@
 import pytest
 
-from chaos.experiment import ExperimentError
-from chaos.pairs.plan import STANDBY_RESTART, SWITCHOVER, Round, draw
+from kube_flask.chaos.experiment import ExperimentError
+from kube_flask.chaos.pairs.plan import STANDBY_RESTART, SWITCHOVER, Round, draw
 
 
 def pairs(seed: int, *wanted: str) -> list[str]:

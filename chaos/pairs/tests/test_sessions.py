@@ -4,11 +4,11 @@ import threading
 
 import pytest
 
-from chaos.clients.postgres import open_connection
 from chaos.conftest import Postgres
-from chaos.pairs.conditions import IN_STATE, hold
-from chaos.pairs.plan import OF_SESSION
-from chaos.target import wait_until
+from kube_flask.chaos.clients.postgres import open_connection
+from kube_flask.chaos.pairs.conditions import IN_STATE, hold
+from kube_flask.chaos.pairs.plan import OF_SESSION
+from kube_flask.chaos.target import wait_until
 
 SHOWN = {"idle": {"idle"}, "aborted": {"aborted"}, "copy": {"copy"}, "lock": {"idle", "lock"}}
 

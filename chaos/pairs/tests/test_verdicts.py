@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.judge import judge
 from chaos.checkers.tests.made import RUN, fault, holds, op, primary, well
-from chaos.events import LOGIN_FAILED, SESSION_ENDED, Event, Operation
-from chaos.pairs.plan import Round
-from chaos.pairs.summary import COLUMNS, Played
-from chaos.progress import FOUND, INVALID, PASSED
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.events import LOGIN_FAILED, SESSION_ENDED, Event, Operation
+from kube_flask.chaos.pairs.plan import Round
+from kube_flask.chaos.pairs.summary import COLUMNS, Played
+from kube_flask.chaos.progress import FOUND, INVALID, PASSED
 
 ROUND = Round("idle", ("reload", "switchover", "backup"), 1)
 MARKS = [

@@ -4,9 +4,9 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
-from chaos.checkers.verdict import Finding
-from chaos.experiment import Experiment
-from chaos.report.results import Measured, Result, Series, summarise
+from kube_flask.chaos.checkers.verdict import Finding
+from kube_flask.chaos.experiment import Experiment
+from kube_flask.chaos.report.results import Measured, Result, Series, summarise
 
 LOST = Finding("lost", "acknowledged writes are gone", 2, ("<b>v1</b> is not on postgres-0",))
 EXPERIMENT = Experiment.model_validate(

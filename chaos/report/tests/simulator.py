@@ -4,7 +4,7 @@ import random
 from collections.abc import Iterator
 from functools import cache
 
-from chaos.events import (
+from kube_flask.chaos.events import (
     Attempt,
     Budget,
     Decision,

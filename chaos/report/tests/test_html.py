@@ -3,9 +3,9 @@ import re
 
 import pytest
 
-from chaos.report.html import as_json, render
-from chaos.report.results import Result
 from chaos.report.tests.results import LOST, measured, result
+from kube_flask.chaos.report.html import as_json, render
+from kube_flask.chaos.report.results import Result
 
 
 def shown(*results: Result) -> str:

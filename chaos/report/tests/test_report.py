@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from chaos.cli import _parser, main
-from chaos.events import Run
-from chaos.history import History
-from chaos.report import results_page
-from chaos.report.results import add, lines
-from chaos.report.results_page import report
 from chaos.report.tests.results import LOST, result
 from chaos.report.tests.simulator import failover
+from kube_flask.chaos.cli import _parser, main
+from kube_flask.chaos.events import Run
+from kube_flask.chaos.history import History
+from kube_flask.chaos.report import results_page
+from kube_flask.chaos.report.results import add, lines
+from kube_flask.chaos.report.results_page import report
 
 
 def arguments_of(*arguments: str) -> argparse.Namespace:

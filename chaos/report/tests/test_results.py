@@ -4,10 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.judge import judge
-from chaos.experiment import Objective, Quantiles
-from chaos.history import History
-from chaos.report.results import (
+from chaos.report.tests.results import LOST, measured, result
+from chaos.report.tests.simulator import failover
+from kube_flask.chaos.checkers.judge import judge
+from kube_flask.chaos.experiment import Objective, Quantiles
+from kube_flask.chaos.history import History
+from kube_flask.chaos.report.results import (
     Distribution,
     ReportError,
     add,
@@ -18,8 +20,6 @@ from chaos.report.results import (
     seconds,
     verdict_path,
 )
-from chaos.report.tests.results import LOST, measured, result
-from chaos.report.tests.simulator import failover
 
 
 @pytest.fixture(scope="module")

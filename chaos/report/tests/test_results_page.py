@@ -2,11 +2,11 @@ from pathlib import Path
 
 import pytest
 
-from chaos.experiment import names
-from chaos.origin import Origin
-from chaos.report.results import Result
-from chaos.report.results_page import COMMANDS, Promise, known, newest, page
 from chaos.report.tests.results import EXPERIMENTS, LOST, measured, result
+from kube_flask.chaos.experiment import names
+from kube_flask.chaos.origin import Origin
+from kube_flask.chaos.report.results import Result
+from kube_flask.chaos.report.results_page import COMMANDS, Promise, known, newest, page
 
 POD = Promise(experiment="pod-lost")
 ROOT = Path(__file__).parents[3]

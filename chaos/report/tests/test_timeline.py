@@ -5,9 +5,9 @@ from xml.etree import ElementTree
 
 import pytest
 
-from chaos.events import Decision, Event, FaultMark, Health, Operation, PoolView, Read, Sample
 from chaos.report.tests.simulator import BACK, failover
-from chaos.report.timeline import Lane, Scene, draw, notes, scenes, short
+from kube_flask.chaos.events import Decision, Event, FaultMark, Health, Operation, PoolView, Read, Sample
+from kube_flask.chaos.report.timeline import Lane, Scene, draw, notes, scenes, short
 
 
 def mark(name: str, action: Any, at: float) -> FaultMark:

@@ -10,13 +10,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from chaos.events import Event, parse
-from chaos.history import History
-from chaos.observers.on_node import shifted
-from chaos.target import TargetError
-from chaos.targets.client_plan import Plan
-from chaos.targets.gke.nodes import JOB, Command, CommandRunner, into_pod
-from cluster.gke.settings import GkeSettings
+from kube_flask.chaos.events import Event, parse
+from kube_flask.chaos.history import History
+from kube_flask.chaos.observers.on_node import shifted
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.client_plan import Plan
+from kube_flask.chaos.targets.gke.nodes import JOB, Command, CommandRunner, into_pod
+from kube_flask.gke.settings import GkeSettings
 
 SYNC_S = 2.0
 """The poll interval. Each poll starts a process in the clients' pod."""
@@ -34,7 +34,13 @@ CLOCK = "import sys, time\nfor _ in sys.stdin: print(time.monotonic(), flush=Tru
 def inside(settings: GkeSettings, *words: str, stdin: str | None = None) -> Command:
     """Return a command of chaos.targets.clients_in_pod in the clients' pod."""
     return into_pod(
-        settings, f"job/{JOB}", "python3", "-m", "chaos.targets.clients_in_pod", *words, stdin=stdin
+        settings,
+        f"job/{JOB}",
+        "python3",
+        "-m",
+        "kube_flask.chaos.targets.clients_in_pod",
+        *words,
+        stdin=stdin,
     )
 
 

@@ -11,21 +11,21 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from chaos.experiment import Experiment, FaultStep
-from chaos.faults.pods import PROCESSES, SIGNAL
-from chaos.kube import Kube, NodeInfo, PodInfo
-from chaos.observers import recorder
-from chaos.observers.on_node import command
-from chaos.run import check
-from chaos.target import MARK, Fault
-from chaos.targets.clients import role_of
-from chaos.targets.gke.clients import inside, pings
-from chaos.targets.gke.gke_target import GkeTarget, as_settings_error, settings_of
-from chaos.targets.gke.nodes import CALL_S, SHELL_DAEMONSET, Command, CommandRunner, kubectl
-from cluster.gke.plan import guard, to_remove
-from cluster.gke.run import DOWN_IN_CLUSTER, Run
-from cluster.gke.settings import GkeSettings
-from cluster.shell import Shell
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.experiment import Experiment, FaultStep
+from kube_flask.chaos.faults.pods import PROCESSES, SIGNAL
+from kube_flask.chaos.kube import Kube, NodeInfo, PodInfo
+from kube_flask.chaos.observers import recorder
+from kube_flask.chaos.observers.on_node import command
+from kube_flask.chaos.run import check
+from kube_flask.chaos.target import MARK, Fault
+from kube_flask.chaos.targets.clients import role_of
+from kube_flask.chaos.targets.gke.clients import inside, pings
+from kube_flask.chaos.targets.gke.gke_target import GkeTarget, as_settings_error, settings_of
+from kube_flask.chaos.targets.gke.nodes import CALL_S, SHELL_DAEMONSET, Command, CommandRunner, kubectl
+from kube_flask.gke.plan import guard, to_remove
+from kube_flask.gke.run import DOWN_IN_CLUSTER, Run
+from kube_flask.gke.settings import GkeSettings
 
 RUN = f"{MARK}-HHMMSS-abcdef"
 MEMBERS = tuple(f"postgres-{number}" for number in range(3))

@@ -23,22 +23,23 @@ import requests
 import yaml
 from jinja2 import StrictUndefined, Template
 
-from chaos.clients.postgres import Login
-from chaos.deadlines import DEADLINES
-from chaos.events import Present, parse
-from chaos.experiment import Experiment
-from chaos.faults.control import Control, FaultError
-from chaos.faults.heal import heal_all
-from chaos.history import History
-from chaos.kube import COMPONENT, MANAGER, Kube, KubeError, NodeInfo, PodInfo
-from chaos.observers.on_node import Place, shifted
-from chaos.settings import SettingsError
-from chaos.target import MARK, Load, TargetError, TargetFacts
-from chaos.targets import health
-from chaos.targets.client_plan import Plan
-from chaos.targets.clients import POOLED, PORT, TODO, Role, role_of
-from chaos.targets.gke.clients import RemoteLoad, clock_offset, inside
-from chaos.targets.gke.nodes import (
+from kube_flask.base.shell import Shell, StepFailed
+from kube_flask.chaos.clients.postgres import Login
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import Present, parse
+from kube_flask.chaos.experiment import Experiment
+from kube_flask.chaos.faults.control import Control, FaultError
+from kube_flask.chaos.faults.heal import heal_all
+from kube_flask.chaos.history import History
+from kube_flask.chaos.kube import COMPONENT, MANAGER, Kube, KubeError, NodeInfo, PodInfo
+from kube_flask.chaos.observers.on_node import Place, shifted
+from kube_flask.chaos.settings import SettingsError
+from kube_flask.chaos.target import MARK, Load, TargetError, TargetFacts
+from kube_flask.chaos.targets import health
+from kube_flask.chaos.targets.client_plan import Plan
+from kube_flask.chaos.targets.clients import POOLED, PORT, TODO, Role, role_of
+from kube_flask.chaos.targets.gke.clients import RemoteLoad, clock_offset, inside
+from kube_flask.chaos.targets.gke.nodes import (
     CALL_S,
     JOB,
     KINDS,
@@ -49,7 +50,7 @@ from chaos.targets.gke.nodes import (
     into_pod,
     kubectl,
 )
-from chaos.targets.kubernetes import (
+from kube_flask.chaos.targets.kubernetes import (
     LABELS,
     KubernetesTarget,
     facts_of,
@@ -57,12 +58,11 @@ from chaos.targets.kubernetes import (
     password_of,
     workload_counts,
 )
-from cluster.gke.cli import settings_from_args
-from cluster.gke.plan import guard, is_reachable, to_remove
-from cluster.gke.run import DOWN_IN_CLUSTER, Run
-from cluster.gke.settings import GkeSettings
-from cluster.gke.tool import found
-from cluster.shell import Shell, StepFailed
+from kube_flask.gke.cli import settings_from_args
+from kube_flask.gke.plan import guard, is_reachable, to_remove
+from kube_flask.gke.run import DOWN_IN_CLUSTER, Run
+from kube_flask.gke.settings import GkeSettings
+from kube_flask.gke.tool import found
 
 WORK = "/work"
 """The folder in the clients' pod that holds the chaos source code and the runs."""
@@ -286,8 +286,8 @@ def clients_node(nodes: Sequence[NodeInfo], pods: Sequence[PodInfo]) -> str:
 
 def packed(root: Path) -> str:
     """Return the shell command that writes the clients' source code to stdout as a tar archive."""
-    tar = ("tar", "--create", "--exclude=tests", "--exclude=__pycache__")
-    sources = (f"--directory={root}", "chaos", "cluster/waiting.py")
+    tar = ("tar", "--create", "--dereference", "--exclude=tests", "--exclude=__pycache__")
+    sources = (f"--directory={root}", "kube_flask/chaos", "kube_flask/base/waiting.py")
     # The clients run in the pgpool image, which has no `requests`. These packages are pure Python.
     site_packages = Path(requests.__file__).parents[1]
     libraries = (

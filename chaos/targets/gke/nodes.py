@@ -13,15 +13,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NoReturn, cast
 
-from chaos.faults.control import RUN_S, RUNNING, ClusterFault, FaultError
-from chaos.faults.kinds import KINDS as ALL
-from chaos.faults.kinds import FaultKind
-from chaos.faults.nodes import wait_ready
-from chaos.kube import COMPONENT
-from chaos.target import wait_until
-from cluster.gke.settings import GkeSettings
-from cluster.gke.tool import PROGRAMS, named
-from cluster.kubectl import EXEC_EXIT_NOTICE, Kubectl
+from kube_flask.base.kubectl import EXEC_EXIT_NOTICE, Kubectl
+from kube_flask.chaos.faults.control import RUN_S, RUNNING, ClusterFault, FaultError
+from kube_flask.chaos.faults.kinds import KINDS as ALL
+from kube_flask.chaos.faults.kinds import FaultKind
+from kube_flask.chaos.faults.nodes import wait_ready
+from kube_flask.chaos.kube import COMPONENT
+from kube_flask.chaos.target import wait_until
+from kube_flask.gke.settings import GkeSettings
+from kube_flask.gke.tool import PROGRAMS, named
 
 JOB = "kube-flask-chaos"
 """The name of the Job that runs the clients."""

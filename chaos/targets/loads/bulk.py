@@ -16,12 +16,12 @@ from typing import Any
 import psycopg2
 from psycopg2.extensions import connection
 
-from chaos.clients.ledger import REPLAYED, WRITTEN, one_line_error
-from chaos.deadlines import DEADLINES
-from chaos.events import BULK, Decision, Operation, Outcome
-from chaos.observers.recorder import explain, settle
-from chaos.target import TargetError, wait_until
-from chaos.targets.loads.in_flight import CONNECT, INSERT, TABLE, Superuser
+from kube_flask.chaos.clients.ledger import REPLAYED, WRITTEN, one_line_error
+from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.chaos.events import BULK, Decision, Operation, Outcome
+from kube_flask.chaos.observers.recorder import explain, settle
+from kube_flask.chaos.target import TargetError, wait_until
+from kube_flask.chaos.targets.loads.in_flight import CONNECT, INSERT, TABLE, Superuser
 
 ROWS_PER_MB = 3456
 """The table's rows per megabyte: 27 rows of 288 bytes fit into an 8 kB page."""

@@ -22,12 +22,12 @@ import psycopg2
 import psycopg2.errors
 from psycopg2.extensions import connection
 
-from chaos.clients.ledger import LEDGER, one_line_error
-from chaos.clients.postgres import Endpoint, Login, open_connection
-from chaos.events import Decision, Operation, Outcome
-from chaos.experiment import LoadKind
-from chaos.history import History
-from chaos.target import TargetError, retry_call, wait_until
+from kube_flask.chaos.clients.ledger import LEDGER, one_line_error
+from kube_flask.chaos.clients.postgres import Endpoint, Login, open_connection
+from kube_flask.chaos.events import Decision, Operation, Outcome
+from kube_flask.chaos.experiment import LoadKind
+from kube_flask.chaos.history import History
+from kube_flask.chaos.target import TargetError, retry_call, wait_until
 
 WORKLOAD = "load@"
 """The workload name prefix of these writes. They have no fixed rate, so no downtime is measured for them."""

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import psycopg2
 
-from chaos.clients.ledger import one_line_error, run_statement
-from chaos.clients.postgres import Endpoint, Login, parameters
-from chaos.events import Decision
-from chaos.experiment import PgbenchLoad
-from chaos.history import History
-from chaos.target import TargetError
-from chaos.targets.clients import Clients
+from kube_flask.chaos.clients.ledger import one_line_error, run_statement
+from kube_flask.chaos.clients.postgres import Endpoint, Login, parameters
+from kube_flask.chaos.events import Decision
+from kube_flask.chaos.experiment import PgbenchLoad
+from kube_flask.chaos.history import History
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.clients import Clients
 
 NAME = "kube-flask-chaos-crowd"
 END_S = 30.0

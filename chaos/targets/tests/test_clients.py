@@ -2,13 +2,13 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.clients.postgres import Endpoint
 from chaos.clients.tests.driving import attempt, drive
 from chaos.conftest import Postgres
-from chaos.target import TargetError
-from chaos.targets.clients import POOLED, SUMMARIES, Clients, Role
-from chaos.targets.kind_node_ports import addresses
 from ha.tests.local_postgres import free_port
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.clients import POOLED, SUMMARIES, Clients, Role
+from kube_flask.chaos.targets.kind_node_ports import addresses
 
 MEMBERS = ("postgres-0", "postgres-1")
 

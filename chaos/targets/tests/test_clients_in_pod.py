@@ -12,10 +12,10 @@ import pytest
 
 from chaos.clients.tests.driving import eventually
 from chaos.conftest import Postgres
-from chaos.events import Operation, PoolView, Sample, parse
-from chaos.history import stream
-from chaos.targets.client_plan import Plan
-from chaos.targets.clients_in_pod import Work
+from kube_flask.chaos.events import Operation, PoolView, Sample, parse
+from kube_flask.chaos.history import stream
+from kube_flask.chaos.targets.client_plan import Plan
+from kube_flask.chaos.targets.clients_in_pod import Work
 
 RUN = "chaos-clients"
 
@@ -28,7 +28,7 @@ def plan(postgres: Postgres, passwords: Path) -> Plan:
 
 def called(*words: str, stdin: str = "", code: int = 0) -> str:
     done = subprocess.run(
-        [sys.executable, "-m", "chaos.targets.clients_in_pod", *words],
+        [sys.executable, "-m", "kube_flask.chaos.targets.clients_in_pod", *words],
         input=stdin,
         capture_output=True,
         text=True,

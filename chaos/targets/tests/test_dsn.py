@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients.postgres import Endpoint
 from chaos.conftest import Postgres
-from chaos.events import Sample
-from chaos.experiment import KIND_ONLY, Experiment, ExperimentError, load, names
-from chaos.history import History, read
-from chaos.observers.sql import node_samples
-from chaos.target import TargetError
-from chaos.targets.dsn import DsnTarget, ShellFault, for_endpoint, hosts_in, parse, sync_standbys
+from kube_flask.chaos.clients.postgres import Endpoint
+from kube_flask.chaos.events import Sample
+from kube_flask.chaos.experiment import KIND_ONLY, Experiment, ExperimentError, load, names
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.observers.sql import node_samples
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.dsn import DsnTarget, ShellFault, for_endpoint, hosts_in, parse, sync_standbys
 
 SECRET = "hunter2"
 ADDRESSES = {"db.example": "192.0.2.7", "other.example": "192.0.2.8"}

@@ -2,8 +2,8 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.events import PoolView
-from chaos.targets.health import (
+from kube_flask.chaos.events import PoolView
+from kube_flask.chaos.targets.health import (
     Server,
     judge_agents,
     judge_controllers,

@@ -5,13 +5,13 @@ import time
 
 import pytest
 
-from chaos.faults import kind_nodes
 from chaos.faults.tests.fakes import FakeCluster
-from chaos.target import TargetError
-from chaos.targets import kind_entry, kind_node_ports
-from chaos.targets.kind_entry import LOOPBACK, TEST_PORTS, Entry, answers, find_entry
-from cluster.kind import kind_cluster
 from ha.tests.local_postgres import free_port
+from kube_flask.chaos.faults import kind_nodes
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets import kind_entry, kind_node_ports
+from kube_flask.chaos.targets.kind_entry import LOOPBACK, TEST_PORTS, Entry, answers, find_entry
+from kube_flask.kind import kind_cluster
 
 NODES = {"worker": "192.0.2.3", "control-plane": "192.0.2.2"}
 EARLIER = {"6443/tcp": [{"HostPort": "41000"}], "30080/tcp": [{"HostPort": "8080"}], "53/udp": None}

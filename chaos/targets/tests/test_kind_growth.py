@@ -2,8 +2,8 @@
 
 import json
 
-from chaos.targets.kind_growth import MANAGER, InstanceScaler
-from cluster.settings import Settings
+from kube_flask.base.settings import Settings
+from kube_flask.chaos.targets.kind_growth import MANAGER, InstanceScaler
 
 
 def members_with(script, tmp_path, monkeypatch):
@@ -25,6 +25,6 @@ def test_scaling_patches_the_replicas_and_gives_up_field_ownership(tmp_path, mon
 
 
 def test_waiting_for_a_status_retries_a_failed_kubectl(tmp_path, monkeypatch):
-    monkeypatch.setattr("chaos.targets.kind_growth.STATUS_EVERY_S", 0)
+    monkeypatch.setattr("kube_flask.chaos.targets.kind_growth.STATUS_EVERY_S", 0)
     script = f"""mkdir {tmp_path}/failed-once && exit 1; echo '{{"healthy": true}}'"""
     assert members_with(script, tmp_path, monkeypatch).wait(lambda status: status["healthy"])

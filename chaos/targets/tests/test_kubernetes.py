@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from chaos.mutants.table import find
-from chaos.target import TargetError
-from chaos.targets.health import Server
-from chaos.targets.kind import applied
-from chaos.targets.kubernetes import VERSION_LABEL, CompoundFault, Snapshot, aim, facts_of
-from cluster.manifests import documents
-from synth.settings import RELEASE
+from kube_flask.base.manifests import documents
+from kube_flask.chaos.mutants.table import find
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.health import Server
+from kube_flask.chaos.targets.kind import applied
+from kube_flask.chaos.targets.kubernetes import VERSION_LABEL, CompoundFault, Snapshot, aim, facts_of
+from kube_flask.synth.settings import RELEASE
 
 MANIFEST = """
 apiVersion: v1

@@ -3,10 +3,17 @@ from typing import Any, cast
 from lightkube.resources.core_v1 import Service
 from lightkube.resources.discovery_v1 import EndpointSlice
 
-from chaos.kube import Kube, PodInfo
-from chaos.targets.clients import Clients
-from chaos.targets.kind import Access
-from chaos.targets.kind_node_ports import POOL_PORT, POOLS_MAX, NodePorts, addresses, member_port, pooled_port
+from kube_flask.chaos.kube import Kube, PodInfo
+from kube_flask.chaos.targets.clients import Clients
+from kube_flask.chaos.targets.kind import Access
+from kube_flask.chaos.targets.kind_node_ports import (
+    POOL_PORT,
+    POOLS_MAX,
+    NodePorts,
+    addresses,
+    member_port,
+    pooled_port,
+)
 
 
 def test_every_instance_has_its_own_node_port() -> None:

@@ -12,24 +12,24 @@ import psycopg2.errors
 import pytest
 
 from chaos.conftest import Postgres
-from chaos.events import Operation, Present
-from chaos.experiment import Experiment
-from chaos.faults.control import RUN_S, Control, Nodes
-from chaos.faults.kinds import TODO_POD_LOST
-from chaos.history import read
-from chaos.kube import Kube, KubeError
-from chaos.run import run_experiment
-from chaos.target import TargetError
-from chaos.targets import clients, kind
-from chaos.targets.client_plan import Plan
-from chaos.targets.clients import HTTP, TODO, Addresses, Clients, Role, role_of
-from chaos.targets.gke.gke_target import GkeTarget, job
 from chaos.targets.gke.tests.test_run import MEMBER, SETTINGS, Cluster
-from chaos.targets.kind import KindTarget
-from chaos.targets.kind_entry import LOOPBACK, Entry
-from chaos.targets.kind_node_ports import addresses
-from chaos.targets.kubernetes import password_of, workload_counts
-from cluster.settings import Settings as ClusterSettings
+from kube_flask.base.settings import Settings as ClusterSettings
+from kube_flask.chaos.events import Operation, Present
+from kube_flask.chaos.experiment import Experiment
+from kube_flask.chaos.faults.control import RUN_S, Control, Nodes
+from kube_flask.chaos.faults.kinds import TODO_POD_LOST
+from kube_flask.chaos.history import read
+from kube_flask.chaos.kube import Kube, KubeError
+from kube_flask.chaos.run import run_experiment
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets import clients, kind
+from kube_flask.chaos.targets.client_plan import Plan
+from kube_flask.chaos.targets.clients import HTTP, TODO, Addresses, Clients, Role, role_of
+from kube_flask.chaos.targets.gke.gke_target import GkeTarget, job
+from kube_flask.chaos.targets.kind import KindTarget
+from kube_flask.chaos.targets.kind_entry import LOOPBACK, Entry
+from kube_flask.chaos.targets.kind_node_ports import addresses
+from kube_flask.chaos.targets.kubernetes import password_of, workload_counts
 
 SHOP = Role("shop", "shop", "db-shop", "password")
 QUICK = Experiment(
@@ -95,7 +95,7 @@ class Bare(Cluster):
 
 def test_only_the_application_may_be_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     assert list(workload_counts(cast(Kube, Bare()))) == ["postgres", "pgpool"]
-    monkeypatch.setattr("chaos.targets.kubernetes.APPLICATION", "another")
+    monkeypatch.setattr("kube_flask.chaos.targets.kubernetes.APPLICATION", "another")
     with pytest.raises(KubeError, match="deployment todo"):
         workload_counts(cast(Kube, Bare()))
 
@@ -147,7 +147,7 @@ def has_ledger(postgres: Postgres) -> bool:
 def test_without_the_application_only_sql_clients_run(
     shop: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("chaos.targets.gke.gke_target.clock_offset", lambda settings: 0.0)
+    monkeypatch.setattr("kube_flask.chaos.targets.gke.gke_target.clock_offset", lambda settings: 0.0)
     here = f"127.0.0.1:{shop.endpoint.port}"
 
     class Target(GkeTarget):

@@ -1,6 +1,6 @@
 """The superuser of loads and faults exists only while a target is in use."""
 
-from chaos.targets.superuser_role import NAME, admit, lock_out
+from kube_flask.chaos.targets.superuser_role import NAME, admit, lock_out
 
 STATE = f"SELECT rolsuper, rolcanlogin, rolpassword IS NOT NULL FROM pg_authid WHERE rolname = '{NAME}'"
 

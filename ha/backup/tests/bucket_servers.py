@@ -26,16 +26,16 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from cluster.offline import gobuild
-from cluster.settings import Settings, cache_dir
-from cluster.shell import Shell
-from cluster.waiting import wait_for
 from e2e.support.conda_programs import conda_programs
 from e2e.support.flux_programs import UNOPTIMIZED
 from ha.base.atomic_file import put
 from ha.base.settings import Backup
 from ha.base.tests.test_settings import backup_settings
 from ha.net import x509
+from kube_flask.base.settings import Settings, cache_dir
+from kube_flask.base.shell import Shell
+from kube_flask.base.waiting import wait_for
+from kube_flask.offline import gobuild
 
 MINIO = "minio-server=2025.01.20.14.49.07", "minio-client=2025.08.13.08.35.41"
 AZURITE = "azurite@3.38.0"

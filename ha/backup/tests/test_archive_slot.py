@@ -37,7 +37,7 @@ from ha.quorum.record import Epoch
 from ha.quorum.vote_record import Voter
 from ha.tests.local_postgres import await_row, rows
 from ha.tests.waiting import until
-from synth.settings.versions import MAJORS
+from kube_flask.synth.settings.versions import MAJORS
 
 pytestmark = pytest.mark.full
 MB, GB = 1 << 20, 1 << 30

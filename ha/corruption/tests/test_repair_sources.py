@@ -10,9 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients.postgres import Endpoint, Login
-from chaos.faults.control import FaultError
-from chaos.faults.pages import DAMAGES, DATABASE, READ, ROWS, PageCorrupted
 from ha.backup import pgbackrest
 from ha.corruption import repair_sources
 from ha.corruption.repair_sources import BACKUP, Clone, NoIntactSource
@@ -24,6 +21,9 @@ from ha.tests.image_programs import image_program
 from ha.tests.local_cluster import CONFIG, USER, Postgres
 from ha.tests.local_postgres import BINARIES
 from ha.tests.waiting import until
+from kube_flask.chaos.clients.postgres import Endpoint, Login
+from kube_flask.chaos.faults.control import FaultError
+from kube_flask.chaos.faults.pages import DAMAGES, DATABASE, READ, ROWS, PageCorrupted
 
 pytestmark = pytest.mark.full
 LINEAGE = "20260101-000000-abcd"

@@ -10,11 +10,11 @@ import typing
 from collections.abc import Iterator
 from typing import Annotated, Any, Literal
 
-from synth.constructs.role_secrets import check_extra_keys
-from synth.settings import Settings
-from synth.settings.load import from_mapping
-from synth.settings.sources import UsageError
-from synth.settings.value_types import IntRange, Text
+from kube_flask.synth.constructs.role_secrets import check_extra_keys
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.load import from_mapping
+from kube_flask.synth.settings.sources import UsageError
+from kube_flask.synth.settings.value_types import IntRange, Text
 
 ROLES, DATABASES = ("ann", "bob", "ci", "hr", "shop"), ("hr", "shop", "stock")
 """There are few names, so that the settings often refer to each other."""

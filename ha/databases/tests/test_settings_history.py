@@ -28,7 +28,7 @@ from ha.databases.tests.test_create_and_alter import World
 from ha.databases.tests.test_role_attributes import CLEAN
 from ha.tests.image_postgres import image_postgres
 from ha.tests.local_postgres import rows
-from synth.constructs.role_secrets import databases_json
+from kube_flask.synth.constructs.role_secrets import databases_json
 
 pytestmark = pytest.mark.full
 

@@ -5,7 +5,7 @@ import pytest
 from ha.module.tests.pooled import Ports, create_shop, ports_of
 from ha.module.tests.servers import Servers, built_for
 from ha.tests.local_postgres import Postgres
-from synth.settings.versions import MAJORS
+from kube_flask.synth.settings.versions import MAJORS
 
 
 @pytest.fixture(scope="session", params=list(MAJORS))

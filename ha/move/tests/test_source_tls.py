@@ -9,7 +9,7 @@ from ha.module.tests.servers import _installed
 from ha.move import context
 from ha.move.tests.servers import ADMIN_PASSWORD, USER, until
 from ha.move.tests.test_relayed_sessions import offer_tls
-from synth.settings.move import Move
+from kube_flask.synth.settings.move import Move
 
 pytestmark = pytest.mark.full
 

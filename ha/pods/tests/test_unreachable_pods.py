@@ -18,7 +18,7 @@ from ha.pods.unreachable_pods import (
     pods_of,
 )
 from ha.postgres.monitoring.status import NodeStatus
-from synth.constructs.admission.unreachable_pods import EXPIRY_S
+from kube_flask.synth.constructs.admission.unreachable_pods import EXPIRY_S
 
 A, B = ServicePod("pgpool-a", "a", 8008, True), ServicePod("pgpool-b", "b", 8008, True)
 OUT = replace(A, is_ready=False)

@@ -20,8 +20,8 @@ from collections.abc import Mapping
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.admission.policy import add_policy, rule
-from synth.settings import Settings
+from kube_flask.synth.constructs.admission.policy import add_policy, rule
+from kube_flask.synth.settings import Settings
 
 __all__ = [
     "DATA_ANNOTATIONS",

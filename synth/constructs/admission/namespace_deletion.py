@@ -17,9 +17,9 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.admission.policy import add_policy, cluster_metadata, rule
-from synth.settings import Settings
-from synth.settings.prune_protection import NO_PRUNING, is_copy
+from kube_flask.synth.constructs.admission.policy import add_policy, cluster_metadata, rule
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.prune_protection import NO_PRUNING, is_copy
 
 __all__ = ["add_namespace_deletion_policy", "prune_protection_annotations"]
 

@@ -13,9 +13,9 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.admission.policy import add_policy, rule
-from synth.constructs.metadata import PLATFORM
-from synth.settings import Settings
+from kube_flask.synth.constructs.admission.policy import add_policy, rule
+from kube_flask.synth.constructs.metadata import PLATFORM
+from kube_flask.synth.settings import Settings
 
 __all__ = ["add_one_platform_policy"]
 

@@ -8,8 +8,8 @@ from typing import Literal
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.metadata import platform_annotation, recommended_labels, selector
-from synth.settings import Settings
+from kube_flask.synth.constructs.metadata import platform_annotation, recommended_labels, selector
+from kube_flask.synth.settings import Settings
 
 __all__ = ["add_policy", "cluster_metadata", "rule", "same_except"]
 

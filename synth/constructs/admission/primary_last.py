@@ -5,11 +5,11 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.admission.policy import add_policy, rule
-from synth.constructs.admission.rollout import CONTROLLER, removal_command
-from synth.constructs.metadata import selector_labels
-from synth.constructs.rbac import add_role
-from synth.settings import Settings
+from kube_flask.synth.constructs.admission.policy import add_policy, rule
+from kube_flask.synth.constructs.admission.rollout import CONTROLLER, removal_command
+from kube_flask.synth.constructs.metadata import selector_labels
+from kube_flask.synth.constructs.rbac import add_role
+from kube_flask.synth.settings import Settings
 
 __all__ = ["LAST", "add_primary_last_policy"]
 

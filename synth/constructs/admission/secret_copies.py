@@ -16,11 +16,11 @@ import json
 from cdk8s import JsonPatch
 from constructs import Construct
 
-from synth.client_options import TLS_KEYS
-from synth.constructs.admission.policy import add_policy, rule
-from synth.constructs.api_objects import api_objects_below
-from synth.constructs.role_secrets import key_templates
-from synth.settings import Settings
+from kube_flask.synth.client_options import TLS_KEYS
+from kube_flask.synth.constructs.admission.policy import add_policy, rule
+from kube_flask.synth.constructs.api_objects import api_objects_below
+from kube_flask.synth.constructs.role_secrets import key_templates
+from kube_flask.synth.settings import Settings
 
 __all__ = ["add_secret_copies_policy"]
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
-from synth.constructs.admission.immutable_settings import DATA_ANNOTATIONS
-from synth.constructs.admission.policy import add_policy, rule, same_except
-from synth.constructs.admission.primary_last import LAST
-from synth.constructs.admission.rollout import AWAY
-from synth.constructs.rbac import INSTANCES, add_role
-from synth.settings import Settings
+from kube_flask.synth.constructs.admission.immutable_settings import DATA_ANNOTATIONS
+from kube_flask.synth.constructs.admission.policy import add_policy, rule, same_except
+from kube_flask.synth.constructs.admission.primary_last import LAST
+from kube_flask.synth.constructs.admission.rollout import AWAY
+from kube_flask.synth.constructs.rbac import INSTANCES, add_role
+from kube_flask.synth.settings import Settings
 
 __all__ = ["UNREACHABLE", "add_unreachable_pods_policies"]
 

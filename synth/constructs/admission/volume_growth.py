@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from constructs import Construct
 
-from synth.constructs.admission.policy import add_policy, rule, same_except
-from synth.settings import Settings
-from synth.settings.quantity import memory_bytes
+from kube_flask.synth.constructs.admission.policy import add_policy, rule, same_except
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.quantity import memory_bytes
 
 __all__ = ["add_volume_growth_policies"]
 

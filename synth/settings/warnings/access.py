@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from synth.settings import Settings
-from synth.settings.databases import Login, granted_roles
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.databases import Login, granted_roles
 
 __all__ = ["access_notes"]
 

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from synth.settings import Pods, Settings
-from synth.settings.patches import entries, pod_patch, value_at
+from kube_flask.synth.settings import Pods, Settings
+from kube_flask.synth.settings.patches import entries, pod_patch, value_at
 
 __all__ = ["architecture_notes"]
 

@@ -6,11 +6,11 @@ import math
 import re
 from collections.abc import Iterator
 
-from synth.settings.backup import Backup, is_amazon
-from synth.settings.model import Settings
-from synth.settings.presets import PRESETS
-from synth.settings.quantity import memory_bytes
-from synth.settings.tls import Tls
+from kube_flask.synth.settings.backup import Backup, is_amazon
+from kube_flask.synth.settings.model import Settings
+from kube_flask.synth.settings.presets import PRESETS
+from kube_flask.synth.settings.quantity import memory_bytes
+from kube_flask.synth.settings.tls import Tls
 
 __all__ = ["backup_notes"]
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from synth.settings import Settings
-from synth.settings.patches import ALL, merge, value_at
-from synth.settings.prune_protection import is_copy
+from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.patches import ALL, merge, value_at
+from kube_flask.synth.settings.prune_protection import is_copy
 
 __all__ = ["exposure_notes"]
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from synth.settings import Settings, derive, derived_parameters, parameters
-from synth.settings.parameter_values import HIDDEN, known
-from synth.settings.quantity import memory_mb
+from kube_flask.synth.settings import Settings, derive, derived_parameters, parameters
+from kube_flask.synth.settings.parameter_values import HIDDEN, known
+from kube_flask.synth.settings.quantity import memory_mb
 
 __all__ = ["parameter_warnings"]
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from synth.settings import Settings, derive
-from synth.settings.patch_rules import RUN_POSTGRESQL, UID
-from synth.settings.patches import ALL, entries, pod_patch, value_at
-from synth.settings.prune_protection import harmful, is_copy
-from synth.settings.quantity import MEMORY, memory_mb
+from kube_flask.synth.settings import Settings, derive
+from kube_flask.synth.settings.patch_rules import RUN_POSTGRESQL, UID
+from kube_flask.synth.settings.patches import ALL, entries, pod_patch, value_at
+from kube_flask.synth.settings.prune_protection import harmful, is_copy
+from kube_flask.synth.settings.quantity import MEMORY, memory_mb
 
 __all__ = ["patch_notes"]
 

@@ -4,10 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from synth.settings import Resources, Settings, derive, derived_parameters, parameters, pg_hba, sizing
-from synth.settings.quantity import memory_mb
-from synth.settings.sources import SourcedValue
-from synth.settings.warnings.parameters import parameter_warnings
+from kube_flask.synth.settings import (
+    Resources,
+    Settings,
+    derive,
+    derived_parameters,
+    parameters,
+    pg_hba,
+    sizing,
+)
+from kube_flask.synth.settings.quantity import memory_mb
+from kube_flask.synth.settings.sources import SourcedValue
+from kube_flask.synth.settings.warnings.parameters import parameter_warnings
 
 __all__ = ["sizing_notes"]
 

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from chaos.cli import main
-from chaos.experiment import load, names
-from chaos.settings import SettingsError
-from chaos.targets.gke.gke_target import check_holds, confirm
-from cluster.gke.tests.examples import ROOT, SETTINGS
-from cluster.gke.tests.recorded import ON, Tools
+from kube_flask.chaos.cli import main
+from kube_flask.chaos.experiment import load, names
+from kube_flask.chaos.settings import SettingsError
+from kube_flask.chaos.targets.gke.gke_target import check_holds, confirm
+from kube_flask.gke.tests.examples import ROOT, SETTINGS
+from kube_flask.gke.tests.recorded import ON, Tools
 
 Out = pytest.CaptureFixture[str]
 WHOSE = "gcloud container clusters list --location=us-central1 --format=json --project=my-shop-1234"

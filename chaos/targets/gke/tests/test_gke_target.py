@@ -11,18 +11,18 @@ from typing import Any
 import psycopg2
 import pytest
 
-from chaos.events import Operation, dump
-from chaos.kube import NodeInfo, PodInfo
-from chaos.target import TargetError
-from chaos.targets.gke.clients import collected, offset_of
-from chaos.targets.gke.gke_target import clients_node, helpers, job, packed
-from chaos.targets.gke.nodes import Command, VirtualMachine, instances_in, into_pod, shells_in
-from chaos.targets.health import Server, servers_in
-from chaos.targets.kubernetes import Snapshot, aim
-from cluster.gke.settings import GkeSettings
-from cluster.gke.tests.examples import SETTINGS
-from synth.settings.load import load
-from synth.settings.quantity import cpu_cores
+from kube_flask.chaos.events import Operation, dump
+from kube_flask.chaos.kube import NodeInfo, PodInfo
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.gke.clients import collected, offset_of
+from kube_flask.chaos.targets.gke.gke_target import clients_node, helpers, job, packed
+from kube_flask.chaos.targets.gke.nodes import Command, VirtualMachine, instances_in, into_pod, shells_in
+from kube_flask.chaos.targets.health import Server, servers_in
+from kube_flask.chaos.targets.kubernetes import Snapshot, aim
+from kube_flask.gke.settings import GkeSettings
+from kube_flask.gke.tests.examples import SETTINGS
+from kube_flask.synth.settings.load import load
+from kube_flask.synth.settings.quantity import cpu_cores
 
 ROOT = Path(__file__).parents[4]
 MEMBERS = [Server("postgres-0", "primary"), Server("postgres-1", "standby", streaming=1)]
@@ -210,13 +210,12 @@ def test_printed_command_stores_its_output_in_a_variable() -> None:
 
 def test_packed_source_imports_without_the_hosts_libraries(tmp_path: Path) -> None:
     subprocess.run(f"{packed(ROOT)} | tar x", shell=True, cwd=tmp_path, check=True)
-    assert not list(tmp_path.glob("chaos/**/tests"))
+    assert not list(tmp_path.glob("kube_flask/chaos/**/tests"))
     # -S hides this environment's packages. Of the image's packages, the clients may use only psycopg2.
     for installed in Path(psycopg2.__file__).parents[1].glob("psycopg2*"):
         (tmp_path / installed.name).symlink_to(installed)
-    needed = (
-        "chaos.targets.clients_in_pod, chaos.targets.clients, chaos.observers.watch, chaos.clients.generator"
-    )
+    modules = ("targets.clients_in_pod", "targets.clients", "observers.watch", "clients.generator")
+    needed = ", ".join(f"kube_flask.chaos.{module}" for module in modules)
     done = subprocess.run(
         [sys.executable, "-ES", "-W", "error", "-c", f"import {needed}"],
         cwd=tmp_path,

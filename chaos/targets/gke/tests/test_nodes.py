@@ -13,16 +13,16 @@ import pytest
 
 from chaos.clients.tests.driving import eventually
 from chaos.conftest import Postgres
-from chaos.faults.control import RUN_S, Control, FaultError
-from chaos.history import History
-from chaos.target import TargetError
-from chaos.targets.client_plan import Plan
-from chaos.targets.gke import nodes as gke_nodes
-from chaos.targets.gke.clients import RemoteLoad
-from chaos.targets.gke.dry_run import DryRunCluster
-from chaos.targets.gke.nodes import CALL_S, KINDS, Command, CommandRunner, GkeNodes
-from cluster.gke.tests.examples import SETTINGS
-from cluster.kubectl import EXEC_EXIT_NOTICE
+from kube_flask.base.kubectl import EXEC_EXIT_NOTICE
+from kube_flask.chaos.faults.control import RUN_S, Control, FaultError
+from kube_flask.chaos.history import History
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.client_plan import Plan
+from kube_flask.chaos.targets.gke import nodes as gke_nodes
+from kube_flask.chaos.targets.gke.clients import RemoteLoad
+from kube_flask.chaos.targets.gke.dry_run import DryRunCluster
+from kube_flask.chaos.targets.gke.nodes import CALL_S, KINDS, Command, CommandRunner, GkeNodes
+from kube_flask.gke.tests.examples import SETTINGS
 
 
 class Scripted:
@@ -131,7 +131,7 @@ def plan(postgres: Postgres, passwords: Path, hurried: None) -> Plan:
     here = f"127.0.0.1:{postgres.endpoint.port}"
     LocalRunner().run(
         Command(
-            ("python3", "-m", "chaos.targets.clients_in_pod", "prepare"),
+            ("python3", "-m", "kube_flask.chaos.targets.clients_in_pod", "prepare"),
             Plan("", {}, {"a": here}, here, here, 1).to_json(),
         ),
     )

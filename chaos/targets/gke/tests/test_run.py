@@ -10,19 +10,19 @@ from typing import cast
 import pytest
 
 from chaos.conftest import Postgres
-from chaos.events import Budget, FaultMark, Operation, PoolView, Present, Sample
-from chaos.experiment import Experiment, FaultStep
-from chaos.faults.control import FaultError
-from chaos.history import read
-from chaos.kube import Kube
-from chaos.run import run_experiment
-from chaos.target import TargetError
-from chaos.targets.client_plan import Plan
-from chaos.targets.gke.dry_run import DryRunCluster
-from chaos.targets.gke.gke_target import GkeTarget
-from chaos.targets.gke.nodes import CALL_S, Command
 from chaos.targets.gke.tests.test_nodes import LocalRunner
-from cluster.gke.tests.examples import ROOT, made
+from kube_flask.chaos.events import Budget, FaultMark, Operation, PoolView, Present, Sample
+from kube_flask.chaos.experiment import Experiment, FaultStep
+from kube_flask.chaos.faults.control import FaultError
+from kube_flask.chaos.history import read
+from kube_flask.chaos.kube import Kube
+from kube_flask.chaos.run import run_experiment
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.client_plan import Plan
+from kube_flask.chaos.targets.gke.dry_run import DryRunCluster
+from kube_flask.chaos.targets.gke.gke_target import GkeTarget
+from kube_flask.chaos.targets.gke.nodes import CALL_S, Command
+from kube_flask.gke.tests.examples import ROOT, made
 
 MEMBER = "postgres-0"
 SETTINGS = made(root=ROOT)
@@ -46,7 +46,7 @@ class Cluster(DryRunCluster):
         self._pods = [replace(pod, ip="127.0.0.1") for pod in self._pods]
 
     def run(self, command: Command, timeout_s: float = CALL_S) -> str:
-        if "chaos.targets.clients_in_pod" not in command.words:
+        if "kube_flask.chaos.targets.clients_in_pod" not in command.words:
             return super().run(command)
         self.lines.append(command.line)
         return LocalRunner().run(command, timeout_s)
@@ -77,7 +77,7 @@ class Target(GkeTarget):
 @pytest.fixture
 def target(postgres: Postgres, passwords: Path, hurried: None, monkeypatch: pytest.MonkeyPatch) -> Target:
     monkeypatch.setattr(Target, "port", postgres.endpoint.port)
-    monkeypatch.setattr("chaos.targets.gke.gke_target.clock_offset", lambda settings: MOVED)
+    monkeypatch.setattr("kube_flask.chaos.targets.gke.gke_target.clock_offset", lambda settings: MOVED)
     todo = replace(postgres, login=replace(postgres.login, database="todo"))
     todo.query("CREATE TABLE IF NOT EXISTS todos (title text)")
     cluster = Cluster()

@@ -6,15 +6,15 @@ from typing import get_args
 
 import pytest
 
-from chaos.clients.postgres import parameters
 from chaos.clients.tests.driving import operations
 from chaos.conftest import Postgres
-from chaos.experiment import BulkKind
-from chaos.history import History
-from chaos.target import TargetError
-from chaos.targets.loads import bulk
-from chaos.targets.loads.bulk import BULK_LOADS, BulkLoad, bulk_load
 from chaos.targets.loads.tests.test_in_flight import LEFT, client
+from kube_flask.chaos.clients.postgres import parameters
+from kube_flask.chaos.experiment import BulkKind
+from kube_flask.chaos.history import History
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.loads import bulk
+from kube_flask.chaos.targets.loads.bulk import BULK_LOADS, BulkLoad, bulk_load
 
 
 def load_of(postgres: Postgres, history: History, kind: BulkKind, user: str = "todo") -> BulkLoad:

@@ -9,13 +9,13 @@ import psycopg2
 import pytest
 
 from chaos.conftest import Postgres
-from chaos.events import Operation, Outcome
-from chaos.experiment import LoadKind
-from chaos.history import History, read
-from chaos.target import TargetError, retry_call
-from chaos.targets.loads import in_flight
-from chaos.targets.loads.bulk import BULK_LOADS
-from chaos.targets.loads.in_flight import LOADS, Superuser, under_load
+from kube_flask.chaos.events import Operation, Outcome
+from kube_flask.chaos.experiment import LoadKind
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.target import TargetError, retry_call
+from kube_flask.chaos.targets.loads import in_flight
+from kube_flask.chaos.targets.loads.bulk import BULK_LOADS
+from kube_flask.chaos.targets.loads.in_flight import LOADS, Superuser, under_load
 
 CHECKPOINTER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
 RECOVERED_S = 20.0

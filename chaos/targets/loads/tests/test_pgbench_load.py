@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from chaos.clients.postgres import Endpoint, Login
 from chaos.clients.tests.driving import eventually
 from chaos.conftest import Postgres
-from chaos.events import Decision
-from chaos.experiment import PgbenchLoad, load
-from chaos.history import History, read
-from chaos.target import TargetError
-from chaos.targets.clients import Addresses, Clients, Role
-from chaos.targets.loads import pgbench_load
-from chaos.targets.loads.pgbench_load import environment, results
+from kube_flask.chaos.clients.postgres import Endpoint, Login
+from kube_flask.chaos.events import Decision
+from kube_flask.chaos.experiment import PgbenchLoad, load
+from kube_flask.chaos.history import History, read
+from kube_flask.chaos.target import TargetError
+from kube_flask.chaos.targets.clients import Addresses, Clients, Role
+from kube_flask.chaos.targets.loads import pgbench_load
+from kube_flask.chaos.targets.loads.pgbench_load import environment, results
 
 PGBENCH_OUTPUT = """
 transaction type: <builtin: select only>

@@ -1,0 +1,1 @@
+"""What all commands share: the shell, kubectl, Docker, steps and settings."""

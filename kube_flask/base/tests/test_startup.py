@@ -1,0 +1,12 @@
+"""The commands for a running installation start without Node.js."""
+
+import subprocess
+import sys
+
+import pytest
+
+
+@pytest.mark.full
+def test_the_commands_do_not_import_cdk8s():
+    check = "import sys, kube_flask.cluster_commands, kube_flask.commands.sessions.command; sys.exit('jsii' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", check], check=False).returncode == 0

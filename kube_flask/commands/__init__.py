@@ -1,0 +1,1 @@
+"""The subcommands of `kube-flask`, one module or folder for each."""

@@ -1,0 +1,1 @@
+"""`kube-flask grow`: enlarge the volumes, or change their StorageClass."""

@@ -1,0 +1,1 @@
+"""`kube-flask report`: write a redacted archive for a bug report."""

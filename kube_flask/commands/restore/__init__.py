@@ -1,0 +1,1 @@
+"""`kube-flask restore`: restore a table or a database, or test the backups."""

@@ -1,0 +1,1 @@
+"""`kube-flask rotate`: change passwords and tokens while clients keep working."""

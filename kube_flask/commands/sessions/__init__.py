@@ -1,0 +1,1 @@
+"""`kube-flask sessions`: show who uses the connections, and terminate a session."""

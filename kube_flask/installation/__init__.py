@@ -1,0 +1,1 @@
+"""Find an installation on any Kubernetes cluster, and read its objects, pods and sessions."""

@@ -1,0 +1,165 @@
+"""Find the objects of the applied manifests that are missing or have no ready pod.
+
+synth lists every object in the file inventory.json of the agents' ConfigMap (synth/constructs/expected_objects.py),
+and the Secrets that they use in its file objects.json.
+"""
+
+import json
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+from kube_flask.base.kubectl import Kubectl, KubectlError
+from kube_flask.installation.diagnosis import Problem
+from kube_flask.installation.installation import CONFIG_MAP, HELM_RELEASE, Installation
+
+__all__ = ["NO_READY_POD", "Entry", "check", "compare", "is_ready"]
+
+Object = Mapping[str, Any]
+UNKNOWN_KIND = "the server doesn't have a resource type"
+APPLY = "apply the manifests again (kubectl apply --server-side -f dist, or helm upgrade)"
+UPGRADE = (
+    "run helm upgrade with the same chart and values, and with --force-conflicts if Helm 4 reports a conflict"
+)
+NOT_YET_CREATED = (
+    "at the first start, wait for the Job create-secret; otherwise restore it from your own copy"
+)
+NO_READY_POD = "no ready pod"
+THREADS = 4
+
+
+@dataclass(frozen=True)
+class Entry:
+    """One object of the manifests. `pods` is true if it must have a ready pod."""
+
+    kind: str
+    group: str
+    name: str
+    pods: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.name}"
+
+    @property
+    def resource(self) -> str:
+        """The kind as kubectl names it."""
+        return ".".join(filter(None, (self.kind.lower(), self.group)))
+
+
+def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
+    """Compare the cluster with the installation's inventory. Raises KubectlError."""
+    name = installation.named(CONFIG_MAP)
+    if (config := kubectl.get("configmap", name, "--ignore-not-found")) is None:
+        return [Problem(f"missing: ConfigMap {name}, without which no pod starts", APPLY)]
+    # The manifests of earlier releases have no inventory.
+    listed = json.loads(config.get("data", {}).get("inventory.json", "[]"))
+    entries = [Entry(one["kind"], one["group"], one["name"], one.get("pods", False)) for one in listed]
+    resources = list(dict.fromkeys(one.resource for one in entries))
+    with ThreadPoolExecutor(THREADS) as threads:
+        existing = dict(
+            zip(resources, threads.map(partial(_existing, kubectl, entries), resources), strict=True)
+        )
+    secrets = json.loads(config.get("data", {}).get("objects.json", "{}")).get("secrets", {})
+    live = kubectl.get("services,pods", installation.selector())["items"]
+    found = [*_missing_secrets(installation, kubectl, secrets, live), *compare(entries, existing, live)]
+    if HELM_RELEASE in config.get("metadata", {}).get("annotations", {}):
+        return [replace(one, remedy=one.remedy.replace(APPLY, UPGRADE)) for one in found]
+    return found
+
+
+def _missing_secrets(
+    installation: Installation, kubectl: Kubectl, by_kind: Mapping[str, Sequence[str]], live: Sequence[Object]
+) -> list[Problem]:
+    """Return the missing Secrets, grouped by their remedy."""
+    entries = [Entry("Secret", "", name) for names in by_kind.values() for name in names]
+    if not entries:
+        return []
+    if (existing := _existing(kubectl, entries, "secret")) is None:
+        return compare(entries, {"secret": None}, ())
+    ours = installation.kubectl_command
+    recover = (
+        "restore the values from the running pods, before those are replaced",
+        f"{ours} exec deploy/{installation.named('pgpool')} -- ha secrets export | "
+        f"{ours} exec -i sts/{installation.named('postgres')} -- ha secrets recover | {ours} create -f -",
+    )
+    generated = recover if any(map(_has_read_secrets, live)) else (NOT_YET_CREATED, "")
+    remedies = dict.fromkeys(("passwords", "passphrase", "role"), generated) | {"issued": (APPLY, "")}
+    missing: dict[tuple[str, str], list[str]] = {}
+    for kind, names in by_kind.items():
+        for name in sorted(set(names) - existing):
+            missing.setdefault(remedies.get(kind, ("create it again", "")), []).append(f"Secret {name}")
+    return [Problem(f"missing: {', '.join(names)}", *remedy) for remedy, names in missing.items()]
+
+
+def _has_read_secrets(one: Object) -> bool:
+    """Return whether this is an instance or a pooler pod that has started, and so holds the Secrets' values."""
+    name = one["kind"] == "Pod" and one["metadata"]["labels"].get("app.kubernetes.io/name")
+    return bool(name in ("postgres", "pgpool") and one["status"].get("phase") != "Pending")
+
+
+def _existing(kubectl: Kubectl, entries: Sequence[Entry], resource: str) -> set[str] | None:
+    """Return the names of those entries of one kind that exist, or None if the user may not read them."""
+    names = [one.name for one in entries if one.resource == resource]
+    try:
+        found = kubectl.run("get", resource, *names, "--ignore-not-found", "--output=name")
+    except KubectlError as error:
+        if UNKNOWN_KIND in error.stderr:
+            return set()
+        if "(Forbidden)" in error.stderr:
+            return None
+        raise
+    return {line.partition("/")[2] for line in found.split()}
+
+
+def compare(
+    entries: Sequence[Entry], existing: Mapping[str, Collection[str] | None], live: Sequence[Object]
+) -> list[Problem]:
+    """Return what is missing, has no ready pod, or could not be checked.
+
+    existing: for each resource, the names that exist, or None if that is unknown. live: the Services and pods.
+    """
+    unknown = [one for one in entries if existing[one.resource] is None]
+    missing = [
+        one for one in entries if one not in unknown and one.name not in (existing[one.resource] or ())
+    ]
+    served = set(_with_ready_pod(live))
+    idle = [one for one in entries if one.pods and one not in missing and (one.kind, one.name) not in served]
+    # A Job has done its work, and the certificate's issuer may delete finished ones itself.
+    jobs, needed = ([one for one in missing if (one.kind == "Job") is is_job] for is_job in (True, False))
+    kinds = list(dict.fromkeys(one.kind for one in unknown))
+    return [
+        Problem(f"{what}: {', '.join(map(str, among))}", remedy, is_note=is_note)
+        for what, among, remedy, is_note in (
+            ("missing", needed, APPLY, False),
+            (NO_READY_POD, idle, f"read the pods' events; if it was scaled down or edited, {APPLY}", False),
+            ("missing", jobs, f"to run it once more, {APPLY}", True),
+            ("not checked, for lack of permission", kinds, "run this command as an administrator", True),
+        )
+        if among
+    ]
+
+
+def _with_ready_pod(live: Sequence[Object]) -> Iterator[tuple[str, str]]:
+    """Yield the kind and name of each Service and workload that has a ready pod."""
+    ready = [one["metadata"] for one in live if one["kind"] == "Pod" and is_ready(one)]
+    for pod in ready:
+        for owner in pod.get("ownerReferences", ()):
+            # A ReplicaSet has its Deployment's name, followed by a hash.
+            is_deployed = owner["kind"] == "ReplicaSet"
+            yield (
+                ("Deployment", owner["name"].rpartition("-")[0])
+                if is_deployed
+                else (owner["kind"], owner["name"])
+            )
+    for service in (one for one in live if one["kind"] == "Service"):
+        selector = service["spec"].get("selector")
+        if selector and any(selector.items() <= pod["labels"].items() for pod in ready):
+            yield "Service", service["metadata"]["name"]
+
+
+def is_ready(pod: Object) -> bool:
+    """Return whether the pod is ready and not terminating."""
+    conditions = {(one["type"], one["status"]) for one in pod["status"].get("conditions", ())}
+    return ("Ready", "True") in conditions and "deletionTimestamp" not in pod["metadata"]

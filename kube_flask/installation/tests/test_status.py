@@ -1,0 +1,55 @@
+"""How `kube-flask status` and `deploy` choose a pod for `ha`, and read its output."""
+
+import pytest
+
+from kube_flask.base.kubectl import Kubectl
+from kube_flask.installation.status import ha_status, is_standby_site, workload_problems
+
+
+@pytest.mark.parametrize(
+    ("ha_site_status", "expected"),
+    [
+        ("""echo '{"phase": "standby"}'""", True),
+        ("""echo 'WARNING ha.net: 403 {}'; echo '{"phase": "standby"}'""", True),
+        ("""echo '{"phase": "activating"}'""", False),
+        ("echo \"invalid choice: 'site'\" >&2; exit 2", False),
+    ],
+)
+def test_only_the_phase_standby_counts(ha_site_status, expected):
+    script = f'case "$*" in get*) echo pod/postgres-0 ;; *"ha site status") {ha_site_status} ;; esac'
+    assert is_standby_site(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x") is expected
+
+
+@pytest.mark.parametrize(("code", "tried"), [(1, 3), (2, 1)])
+def test_one_pod_answers_for_the_settings(code, tried, tmp_path):
+    script = f'case "$*" in get*) echo a b c ;; *) echo >> {tmp_path}/calls; exit {code} ;; esac'
+    assert not is_standby_site(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x")
+    assert (tmp_path / "calls").read_text().count("\n") == tried
+
+
+@pytest.mark.parametrize(
+    ("pods", "first"),
+    [
+        ("pod/a,True,True pod/b,True,True", "pod/a"),
+        ("pod/a,False,True pod/b,True,True", "pod/b"),
+        ("pod/a,False,True pod/b,False,True pod/c,False,False", "pod/c"),
+        ("pod/a,False,True", "pod/a"),
+    ],
+)
+def test_pods_on_lost_nodes_are_tried_last(pods, first):
+    script = f'case "$1" in get) echo {pods} ;; *) echo "$2" ;; esac'
+    assert ha_status(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x") == (first, True)
+
+
+@pytest.mark.parametrize(
+    ("output", "expected"),
+    [
+        ('{"why": []}', []),
+        ('{"why": ["no primary"]}', None),
+        ('{"why": ["full"], "workload": ["full"]}', ["full"]),
+        ('{"why": ["full", "no primary"], "workload": ["full"]}', None),
+        ("no postgres pod is running", None),
+    ],
+)
+def test_a_deployment_does_not_wait_for_problems_that_clients_cause(output, expected):
+    assert workload_problems(output) == expected

@@ -1,1 +1,0 @@
-"""The package in which the first release had `create_secret`. synth/aliases.py resolves that import path."""
