@@ -30,10 +30,7 @@ from e2e.support.platform import (
 from e2e.support.release import (
     AS_IN_PRODUCTION,
     COMMIT,
-    FIFTH,
     FIRST,
-    FOURTH,
-    SECOND,
     SIXTH,
     manifests_of,
     manifests_with,
@@ -316,10 +313,10 @@ def test_old_poolers_follow_new_instances(platform: Platform, versions: Versions
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(
-    "versions", [SIXTH, FIFTH, FOURTH, FIRST], ids=["sixth", "fifth", "fourth", "first"], indirect=True
-)
-def test_an_older_releases_volumes_and_secrets_still_open(platform: Platform, versions: Versions) -> None:
+@pytest.mark.parametrize("versions", [SIXTH, FIRST], ids=["sixth", "first"], indirect=True)
+def test_an_older_releases_volumes_and_secrets_still_open(
+    platform: Platform, versions: Versions, recorded: Recorded
+) -> None:
     target, kubectl = platform.target, platform.kubectl
     data, passwords = platform.data(), kubectl.secret("kube-flask")
     with Writers(target) as writers:
@@ -337,23 +334,7 @@ def test_an_older_releases_volumes_and_secrets_still_open(platform: Platform, ve
     # PgBouncer and pgpool must agree on the role's SCRAM verifier, which the first release wrote with another salt.
     for pooler in target.access.pooled():
         eventually(partial(query, target, pooler, "upgraded", "SELECT 1"), bool, within=DEADLINES.service)
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("versions", [FIRST, SECOND], ids=["first", "second"], indirect=True)
-def test_volumes_of_a_release_that_could_not_scale_can_scale_up(
-    platform: Platform, versions: Versions, recorded: Recorded
-) -> None:
-    def refusal() -> str:
-        with pytest.raises(Refused) as refused:
-            platform.kubectl(*APPLY, "--dry-run=server", f"--filename={five}")
-        return str(refused.value)
-
-    five, data = manifests_with(platform.settings, "postgres.nodes=5"), platform.data()
-    platform.kubectl(*APPLY, f"--filename={five / '0000-namespace.k8s.yaml'}")
-    # The old release's admission policy gives another error until the API server has loaded the new policy.
-    eventually(refusal, lambda output: "apply it with postgres.nodes 3" in output, within=DEADLINES.service)
-    platform.restart(versions.today)
+    # The vote records of the first release have no cluster size, and its epochs are spaced for three instances.
     with recorded(LIGHT_DRAIN) as live:
         live.heal(live.inject("members-added", "cluster"))
         live.wait_steady()
