@@ -20,7 +20,6 @@ __all__ = ["Password", "attempts", "log_in"]
 
 REFUSED = "authenti"
 """Part of every wrong-password message of PostgreSQL and pgpool. libpq reports no SQLSTATE for a failed login."""
-TIMED_OUT = "timeout expired"
 TRIES_PER_SERVICE = 5
 MADE_WITH = "made with"
 """Key of `connection.info`: the user and password that were current when the connection was opened."""
@@ -71,7 +70,7 @@ def attempts(
 
 
 def log_in(engine: Engine, settings: Settings, pooled_port: int = 0) -> None:
-    """Make the engine connect at the PgBouncer port, and at the URL's port if that connection is refused."""
+    """Make the engine connect with the current credentials, at `pooled_port` if it is set."""
     host = settings.url.host or ""
     where = Addresses(host) if host else None
     password = Password(settings.password_file, settings.url.password)
@@ -84,13 +83,7 @@ def log_in(engine: Engine, settings: Settings, pooled_port: int = 0) -> None:
         if ca_file := options.get("sslrootcert"):
             options = {**options, "sslrootcert": anchors_file(ca_file)}
         if pooled_port:
-            try:
-                return _try_passwords(dialect, args, {**options, "port": pooled_port}, known)
-            except psycopg2.OperationalError as error:
-                # Fall back to the URL's port, because pooler pods of older releases have no PgBouncer port. Do not fall
-                # back after a timeout, which means that PgBouncer is waiting for a primary.
-                if TIMED_OUT in str(error):
-                    raise
+            options = {**options, "port": pooled_port}
         return _try_passwords(dialect, args, options, known)
 
     @event.listens_for(engine, "checkout")

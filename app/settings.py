@@ -47,7 +47,7 @@ class Settings:
     url: URL = SQLITE
     """TODO_DSN with the password of TODO_PASSWORD_FILE put in; its repr hides the password."""
     pooled_port: int = 0
-    """The PgBouncer port of the same host, which holds transactions during a switchover. 0 uses only the DSN's port."""
+    """The PgBouncer port of the same host, which holds transactions during a switchover. 0 uses the DSN's port."""
     read_port: int = 0
     """The port of the same host that routes to the standbys. 0 sends all reads to the primary."""
     stale_reads: int = 0

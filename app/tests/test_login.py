@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-import psycopg2
 import pytest
 from sqlalchemy import Engine, create_engine, make_url, text
 from sqlalchemy.exc import OperationalError
@@ -107,22 +106,9 @@ def test_open_connections_switch_to_the_twin_role_of_a_rotation_and_back(
     assert len(set(sessions)) == 3
 
 
-def test_the_pgbouncer_port_is_used_unless_it_refuses(server: str) -> None:
+def test_the_pgbouncer_port_replaces_the_port_of_the_url(server: str) -> None:
     url = make_url(server)
-    port, nobody = int(url.port or url.query.get("port", 5432)), 1
-    wrong = url.difference_update_query(["port"]).set(port=nobody)
+    port, closed = int(url.port or url.query.get("port", 5432)), 1
+    wrong = url.difference_update_query(["port"]).set(port=closed)
     assert who(make_engine(Settings(url=wrong, pooled_port=port))) == url.username
-    assert who(make_engine(Settings(url=url, pooled_port=nobody))) == url.username
-    assert "failed" in who(make_engine(Settings(url=wrong, pooled_port=nobody)))
-
-
-def test_a_login_that_pgbouncer_holds_does_not_fall_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = []
-
-    def connect(*_: object, port: int, **__: object) -> None:
-        asked.append(port)
-        raise psycopg2.OperationalError(f"connection to server at port {port} failed: timeout expired")
-
-    monkeypatch.setattr(psycopg2, "connect", connect)
-    who(make_engine(Settings(url=make_url("postgresql+psycopg2://todo@127.0.0.1:1/todo"), pooled_port=2)))
-    assert asked == [2]
+    assert "failed" in who(make_engine(Settings(url=url, pooled_port=closed)))
