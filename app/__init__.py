@@ -14,8 +14,8 @@ __all__ = ["create_app"]
 MAX_BODY = 256 * 1024
 """Largest request body in bytes: the longest text with every character an escaped surrogate pair, plus a margin."""
 HEADERS = {
-    "Content-Security-Policy": "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; "
-    "base-uri 'none'; frame-ancestors 'none'",
+    "Content-Security-Policy": "default-src 'none'; style-src 'self'; img-src 'self'; script-src 'self'; "
+    "connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
     # With "no-referrer" browsers send `Origin: null`, and the check in origin.py would refuse our own forms.
     "Referrer-Policy": "same-origin",
     "X-Content-Type-Options": "nosniff",
@@ -31,7 +31,7 @@ def create_app(settings: Settings | None = None) -> Flask:
         sys.exit(f"app: {error}")
     app = Flask(__name__)
     app.config.update(MAX_CONTENT_LENGTH=MAX_BODY, MAX_FORM_MEMORY_SIZE=MAX_BODY)
-    # /cluster reloads every second. A cached stylesheet keeps it styled while the pod that served it terminates.
+    # A cached stylesheet keeps a page styled while the pod that served it terminates.
     app.config["SEND_FILE_MAX_AGE_DEFAULT"] = 60
     app.json.sort_keys = False  # type: ignore[attr-defined]
     if engine.dialect.name == "sqlite":

@@ -121,4 +121,4 @@ def remove(todo_id: int) -> ResponseReturnValue:
 @bp.get("/openapi.json")
 def openapi() -> ResponseReturnValue:
     """Describe this API."""
-    return jsonify(document())
+    return json.dumps(document(), indent=2) + "\n", {"Content-Type": "application/json"}

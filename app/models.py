@@ -50,6 +50,11 @@ class Todo(Base):
         Utc, default=lambda: datetime.now(UTC), server_default=func.now()
     )
 
+    @property
+    def created(self) -> str:
+        """Return the creation time as digits. It tells apart two todos with one id, as on SQLite or after a restore."""
+        return self.pub_date.strftime("%Y%m%d%H%M%S%f")
+
     def to_json(self) -> dict[str, Any]:
         """Return the todo as the API shows it, the date in RFC 3339."""
         return {

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from app.models import KEY_LENGTH, MAX_ID, TEXT_LENGTH, TITLE_LENGTH
+from app.seen import HEADER
 
 __all__ = ["document"]
 
@@ -46,6 +47,18 @@ KEY = {
     "description": "A request that is repeated with the same key runs only once and gets the same response.",
     "schema": {"type": "string", "minLength": 1, "maxLength": KEY_LENGTH},
 }
+POSITION = {"type": "string", "pattern": "^[0-9]+-[0-9A-F]+$"}
+SEEN = {
+    "name": HEADER,
+    "in": "header",
+    "description": "The newest value of this header that the client has received. A standby then serves the read if it "
+    "has replayed everything up to that position. Without the header or its cookies, the primary does.",
+    "schema": POSITION,
+}
+NOW_SEEN = {
+    "description": "The epoch and WAL position that this response reflects. Absent on SQLite.",
+    "schema": POSITION,
+}
 QUERY = {
     "limit": {"type": "integer", "minimum": 1, "maximum": 500, "default": 50},
     "after": TODO_ID,
@@ -71,6 +84,9 @@ def _operation(
             }.items()
         },
     }
+    for status, response in made["responses"].items():
+        if status.startswith("2"):
+            response["headers"] = {HEADER: NOW_SEEN}
     if body:
         made["requestBody"] = {"required": True, **_json(body)}
     return made
@@ -93,6 +109,7 @@ def document() -> dict[str, Any]:
         "info": {"title": "kube-flask todos", "version": "1"},
         "paths": {
             "/api/todos": {
+                "parameters": [SEEN],
                 "get": listing,
                 "post": _operation(
                     "create", "Store a todo.", {"201": ("Stored.", "Todo"), **wrong, **keyed}, "NewTodo"
@@ -100,7 +117,7 @@ def document() -> dict[str, Any]:
                 | key,
             },
             "/api/todos/{todo_id}": {
-                "parameters": [{"name": "todo_id", "in": "path", "required": True, "schema": TODO_ID}],
+                "parameters": [{"name": "todo_id", "in": "path", "required": True, "schema": TODO_ID}, SEEN],
                 "get": _operation("show", "Return one todo.", {"200": ("The todo.", "Todo"), **absent}),
                 "patch": _operation(
                     "change",

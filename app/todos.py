@@ -11,8 +11,22 @@ from sqlalchemy.orm import Session
 
 from app.models import MAX_ID, TEXT_LENGTH, TITLE_LENGTH, Todo
 
-__all__ = ["Invalid", "add", "change", "clean", "counts", "get", "page", "remove"]
+__all__ = [
+    "COUNTED",
+    "Invalid",
+    "add",
+    "change",
+    "clean",
+    "counts",
+    "get",
+    "lock",
+    "newer_page",
+    "page",
+    "remove",
+]
 
+COUNTED = 1000
+"""Todos are counted only up to this number, because counting reads every row."""
 KNOWN = ("title", "text", "done")
 INVISIBLE = ("Zs", "Zl", "Zp", "Cf", "Mn")
 """The Unicode categories of spaces, format characters, and marks that only modify another character."""
@@ -60,15 +74,19 @@ def _error(name: str, value: object) -> str | None:
     if len(value) > most:
         return f"The {name} must have at most {most} characters; this one has {len(value)}."
     # PostgreSQL cannot store NUL or a lone surrogate. Other control characters have no use in a todo.
-    allowed = "" if name == "title" else "\n\t"
+    allowed = "\t" if name == "title" else "\n\t"
     if any(unicodedata.category(char) in ("Cc", "Cs") and char not in allowed for char in value):
-        return f"The {name} must not contain control characters{'' if allowed else ' or line breaks'}."
+        return (
+            f"The {name} must not contain control characters{' or line breaks' if name == 'title' else ''}."
+        )
     return None
 
 
 def _is_blank(text: str) -> bool:
     """Return whether the text shows nothing. Invisible characters are valid beside others, as in emoji sequences."""
-    return all(unicodedata.category(char) in INVISIBLE or char in BLANK_GLYPHS for char in text)
+    return all(
+        unicodedata.category(char) in INVISIBLE or char in BLANK_GLYPHS or char == "\t" for char in text
+    )
 
 
 def page(
@@ -84,11 +102,18 @@ def page(
     return rows[:limit], rows[limit - 1].todo_id if len(rows) > limit else None
 
 
-def counts(session: Session) -> tuple[int, int]:
-    """Return how many todos are open and how many are done."""
-    query = select(Todo.done, func.count().label("number")).group_by(Todo.done)
-    rows = {row.done: row.number for row in session.execute(query)}
-    return rows.get(False, 0), rows.get(True, 0)
+def newer_page(session: Session, *, limit: int, after: int, done: bool | None) -> int | None:
+    """Return the `after` of the page before the one that begins below `after`, or None if that is the first page."""
+    query = select(Todo.todo_id).where(Todo.todo_id >= after).order_by(Todo.todo_id).offset(limit).limit(1)
+    return session.scalar(query if done is None else query.where(Todo.done.is_(done)))
+
+
+def counts(session: Session) -> dict[str, int] | None:
+    """Return the numbers of all, open and done todos, or None if there are more than COUNTED."""
+    # The order makes PostgreSQL use the primary key, instead of scanning a table that deletions have left mostly empty.
+    newest = select(Todo.done).order_by(Todo.todo_id.desc()).limit(COUNTED + 1).subquery()
+    total, done = session.execute(select(func.count(), func.count().filter(newest.c.done))).one()
+    return {"all": total, "open": total - done, "done": done} if total <= COUNTED else None
 
 
 def get(session: Session, todo_id: int) -> Todo | None:
@@ -111,6 +136,12 @@ def change(session: Session, todo_id: int, values: Mapping[str, Any]) -> Todo | 
         return None
     query = update(Todo).where(Todo.todo_id == todo_id).values(**values).returning(Todo)
     return session.scalars(query).one_or_none()
+
+
+def lock(session: Session, todo_id: int) -> Todo | None:
+    """Return the todo or None, and keep others from changing it until the transaction ends."""
+    # An UPDATE that changes nothing, because SQLite has no SELECT FOR UPDATE.
+    return change(session, todo_id, {"done": Todo.done})
 
 
 def remove(session: Session, todo_id: int) -> bool:

@@ -30,7 +30,7 @@ def test_a_todo_can_be_managed_through_the_pages(base: str, title: str) -> None:
     with requests.Session() as browser:
         added = browser.post(f"{base}/new", data={"title": title, "text": "by page"}, timeout=WAIT_S)
         assert (added.status_code, title in added.text) == (200, True)
-        number = re.search(rf'/(\d+)/edit">Edit<span class="hidden"> “{title}”', added.text)
+        number = re.search(rf'/(\d+)/edit[^"]*">Edit<span class="hidden"> “{title}”', added.text)
         assert number, "the list has no link to edit the new todo"
         todo = f"{base}/{number[1]}"
         edited = browser.post(f"{todo}/edit", data={"title": f"{title}, edited", "text": ""}, timeout=WAIT_S)

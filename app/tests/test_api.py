@@ -153,6 +153,14 @@ def test_a_wrong_method_lists_the_allowed_ones(client: FlaskClient) -> None:
     assert answer.get_json()["error"]
 
 
+def test_the_openapi_document_is_readable_and_describes_the_position_header(lost: FlaskClient) -> None:
+    answer = lost.get("/api/openapi.json")
+    assert max(map(len, answer.text.splitlines())) < 300
+    for item in answer.get_json()["paths"].values():
+        assert "Todo-Seen" in [parameter["name"] for parameter in item["parameters"]]
+        assert "Todo-Seen" in item["get"]["responses"]["200"]["headers"]
+
+
 def test_the_openapi_document_lists_every_route(app: Flask) -> None:
     reported = {
         (path, method)

@@ -302,7 +302,7 @@ def test_the_page_shows_what_the_agents_say_and_refreshes_itself(platform: Platf
 def test_the_page_reveals_nothing_private(platform: Platform) -> None:
     members = WELL | {"postgres-1": WELL["postgres-1"] | {"note": HOSTILE, "receiving_from": HOSTILE}}
     answer = until("postgres-0 is primary", platform.visitor(members, (pool(HOSTILE, HOSTILE), POOLS[0])))
-    for secret in ("alert", "127.0.0.1", "10.0.0", "the-token", "refused", "style=", "<script"):
+    for secret in ("alert", "127.0.0.1", "10.0.0", "the-token", "refused", "style=", "<script>"):
         assert secret not in answer.text
     assert "default-src 'none'" in answer.headers["Content-Security-Policy"]
 

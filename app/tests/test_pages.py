@@ -1,9 +1,32 @@
+import html
+import re
+from collections.abc import Callable
+
 import pytest
+from flask import Flask
 from flask.testing import FlaskClient
+from sqlalchemy import insert, text
+
+from app import edits, todos
+from app.db import transaction
+from app.models import Todo
 
 
 def add(client: FlaskClient, title: str, text: str = "") -> None:
     assert client.post("/new", data={"title": title, "text": text}).status_code == 303
+
+
+def add_many(app: Flask, number: int) -> None:
+    with app.app_context(), transaction() as session:
+        session.execute(
+            insert(Todo).values([{"title": "x", "done": index % 2 == 0} for index in range(number)])
+        )
+
+
+def form_of(page: str) -> tuple[str, dict[str, str]]:
+    """Return the address and the hidden fields of the page's first form."""
+    action = re.findall(r'<form [^>]*action="(.*?)"', page)[0]
+    return html.unescape(action), dict(re.findall(r'type="hidden" name="(.*?)" value="(.*?)"', page))
 
 
 def test_an_empty_list_offers_to_add_the_first_todo(client: FlaskClient) -> None:
@@ -86,7 +109,7 @@ def test_the_filters_select_and_count_todos(client: FlaskClient) -> None:
 def test_the_filter_is_kept_after_a_change(client: FlaskClient) -> None:
     add(client, "Buy milk")
     answer = client.post("/1/done?show=open&after=7", data={"done": "1"})
-    assert answer.location == "/?show=open&after=7"
+    assert answer.location == "/?show=open&after=7&at=1"
     assert "All done." in client.get("/?show=open").text
 
 
@@ -104,14 +127,94 @@ def test_an_invalid_query_string_still_shows_the_list(client: FlaskClient, query
     assert client.get("/" + query).status_code == 200
 
 
+@pytest.mark.parametrize("path", ["/0/edit", "/7/edit", "/7/delete", f"/{10**25}/edit"])
+def test_a_link_to_a_missing_todo_leads_to_the_list(client: FlaskClient, path: str) -> None:
+    assert "That todo has been deleted." in client.get(path, follow_redirects=True).text
+
+
+@pytest.mark.parametrize("path", ["/1/edit", "/1/delete", "/"])
+def test_a_form_does_not_change_a_later_todo_with_the_same_id(
+    app: Flask, client: FlaskClient, path: str
+) -> None:
+    add(client, "Buy milk")
+    action, hidden = form_of(client.get(path).text)
+    client.delete("/api/todos/1")
+    with app.app_context(), transaction() as session:
+        later = todos.add(session, {"todo_id": 1, "title": "Later"}).to_json()
+    answer = client.post(action, data=hidden | {"title": "Typed", "done": "1"}, follow_redirects=True)
+    assert re.search("has been deleted|was deleted while", answer.text)
+    assert client.get("/api/todos/1").json == later
+
+
 @pytest.mark.parametrize(
-    "path", ["/0/edit", "/7/edit", "/7/delete", "/7/done", f"/{10**25}/edit", "/nowhere"]
+    ("typed", "stored", "changes"),
+    [("old", "old", {}), ("old", "theirs", {}), ("mine", "old", {"text": "mine"}), ("same", "same", {})],
 )
-def test_a_missing_todo_gets_404(client: FlaskClient, path: str) -> None:
-    answers = [client.get(path), client.post(path, data={"title": "x", "done": "1"})]
-    assert {answer.status_code for answer in answers} <= {404, 405}
-    assert answers[1].status_code == 404
-    assert "There is no" in answers[1].text or "There is nothing" in answers[1].text
+def test_only_a_field_that_the_user_changed_is_stored(
+    typed: str, stored: str, changes: dict[str, str]
+) -> None:
+    assert edits.merge(edits.digests({"text": "old"}), {"text": typed}, {"text": stored}) == changes
+
+
+def test_a_conflict_stores_nothing_until_the_user_has_seen_it(client: FlaskClient) -> None:
+    add(client, "Buy milk", "one")
+    page, typed = client.get("/1/edit").text, {"title": "Buy milk", "text": "mine"}
+    for theirs in ("two", "three"):
+        stored = client.patch("/api/todos/1", json={"title": "Their title", "text": theirs}).json
+        action, hidden = form_of(page)
+        answer = client.post(action, data=hidden | typed)
+        page = answer.text
+        assert (answer.status_code, f'"theirs">{theirs}<' in page, "mine</textarea>" in page) == (
+            409,
+            True,
+            True,
+        )
+        assert client.get("/api/todos/1").json == stored
+    action, hidden = form_of(page)
+    for _ in range(2):
+        assert client.post(action, data=hidden | typed).status_code == 303
+    assert client.get("/api/todos/1").json == stored | {"text": "mine"}
+
+
+def test_too_many_todos_are_not_counted(app: Flask, client: FlaskClient) -> None:
+    add_many(app, todos.COUNTED)
+    assert re.findall('"count">(.*?)<', client.get("/").text) == ["1000", "500", "500"]
+    add(client, "One more")
+    assert re.findall('"count">(.*?)<', client.get("/").text) == ["1000+"]
+
+
+@pytest.mark.full
+def test_the_list_reads_a_bounded_number_of_rows(on_postgresql: Callable[[], Flask]) -> None:
+    with on_postgresql().app_context(), transaction() as session:
+        session.execute(text("INSERT INTO todos (title) SELECT 'x' FROM generate_series(1, 100000)"))
+        session.execute(text("ANALYZE todos"))
+        rows_read = text(
+            "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'todos'"
+        )
+        before = session.scalar(rows_read)
+        todos.counts(session)
+        todos.page(session, limit=20)
+        assert todos.COUNTED < session.scalar(rows_read) - before < 2 * todos.COUNTED
+
+
+@pytest.mark.parametrize(
+    ("query", "newer"),
+    [
+        ("after=21", "/?after=41"),
+        ("after=41", "/?after=61"),
+        ("after=61", "/"),
+        ("show=open&after=2", "/?show=open&after=42"),
+    ],
+)
+def test_newer_leads_to_the_page_before(app: Flask, client: FlaskClient, query: str, newer: str) -> None:
+    add_many(app, 80)
+    assert f'href="{html.escape(newer)}">Newer<' in client.get(f"/?{query}").text
+
+
+def test_a_quick_change_reports_no_wait(client: FlaskClient) -> None:
+    client.set_cookie("notice", "added")
+    client.set_cookie("waited", "1")
+    assert ">Todo added.<" in client.get("/").text
 
 
 def test_a_forged_notice_is_not_shown(client: FlaskClient) -> None:
