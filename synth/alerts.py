@@ -272,7 +272,7 @@ def _early_warnings() -> list[Alert]:
 
 def _backups(settings: Settings) -> list[Alert]:
     backup = settings.backup
-    if backup.kind == "none":
+    if not backup.is_written:
         return []
     untested = Alert(
         "RestoreNotTested",

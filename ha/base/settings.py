@@ -148,11 +148,18 @@ class Backup:
     at: str = "latest"
     path: str = ""
     """The repository's folder in the bucket. If empty, it is named after the cluster."""
+    read_only: bool = False
+    """Whether the repository is another installation's, from which this one only restores."""
+
+    @property
+    def has_repository(self) -> bool:
+        """Whether there is a repository to restore from."""
+        return self.kind != "none"
 
     @property
     def on(self) -> bool:
-        """Whether backups are enabled."""
-        return self.kind != "none"
+        """Whether this installation archives WAL and takes backups."""
+        return self.has_repository and not self.read_only
 
 
 @dataclass(frozen=True)

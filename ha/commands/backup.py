@@ -88,7 +88,8 @@ def backups(settings: Settings) -> int:
     # Archive the latest WAL first. The listed time range then reaches the present, and another cluster can restore up
     # to the present, too.
     nodes = [dict(node) for node in collect(settings).nodes]
-    late = "" if phase(nodes) == "standby" else catch_up(settings, primary_among(nodes), stalled_s=STALLED_S)
+    is_archiving = settings.backup.on and phase(nodes) != "standby"
+    late = catch_up(settings, primary_among(nodes), stalled_s=STALLED_S) if is_archiving else ""
     try:
         stanzas = tool.stanzas()
         restorable = {stanza.lineage: tool.spans(stanza) for stanza in stanzas}
@@ -114,7 +115,7 @@ def backups(settings: Settings) -> int:
 
 def reader(settings: Settings) -> ArchiveReader:
     """Return pgBackRest, configured to read the backup repository from any instance. Raises SettingsError."""
-    if not settings.backup.on:
+    if not settings.backup.has_repository:
         raise SettingsError("backups are disabled: the settings have `backup: {kind: none}`")
     tool = ArchiveReader(settings)
     tool.configure_reader()

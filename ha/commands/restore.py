@@ -90,8 +90,8 @@ def _confirm_target(
     size = planned_size(settings, chosen[0].size, nodes)
     if not size and (why := too_small(chosen[0], nodes)):
         raise RestoreRefused(why)
-    has_data = any(node.get("whole") for node in nodes)
-    undo = _undo(tool, own, is_restored=name == own and str(wanted) == "latest") if has_data else None
+    is_archived = settings.backup.on and any(node.get("whole") for node in nodes)
+    undo = _undo(tool, own, is_restored=name == own and str(wanted) == "latest") if is_archived else None
     say(_warning(settings.cluster, name, wanted))
     if name != present and (warning := newer_data_warning(tool.histories(), name)):
         say(f"\n{warning}\n")

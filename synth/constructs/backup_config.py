@@ -29,6 +29,7 @@ ONLY_FOR_SYNTH = (
     "service",
     "path",
     "passphrase_secret",
+    "read_only",
 )
 """The `backup` settings that are not copied into ha.json as they are."""
 
@@ -69,6 +70,7 @@ def ha_json_section(settings: Settings) -> dict[str, Any]:
             "region": backup.region or amazon_region(host) or DEFAULT_REGION,
             # Released agents reject this key, and use the same default.
             **({"path": path} if path != f"/{settings.cluster}" else {}),
+            **({"read_only": True} if backup.read_only else {}),
             "lineage": restore.lineage,
             "at": restore.at,
         }

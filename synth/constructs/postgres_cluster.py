@@ -175,7 +175,8 @@ class PostgresCluster(PartsConstruct):
     def _refuse_unmatched_patches(self) -> None:
         """Refuse a patch that matches no object of this construct, and none that a TodoApp would have."""
         settings = self.settings
-        if settings.patches.keys() <= self._matched_patches:
+        # A clone has its source's patches, and lacks the objects for backups and monitoring.
+        if settings.patches.keys() <= self._matched_patches or settings.backup.read_only:
             return
         application = Chart(App(), "scratch")
         if settings.todo.enabled:

@@ -75,7 +75,7 @@ def add_priority_class(chart: Construct, settings: Settings) -> None:
 
 def _priority_class(settings: Settings) -> str:
     """Return the class's name, or "" without one. It must not begin with `system-`, as a namespace may."""
-    has_class = settings.cluster_scoped and settings.backup.kind != "none"
+    has_class = settings.cluster_scoped and settings.backup.is_written
     return ".".join(filter(None, (NAME, settings.namespace, settings.name))) if has_class else ""
 
 
@@ -96,7 +96,7 @@ def add_restore_test(chart: Construct, settings: Settings) -> None:
 
     Without restore tests it is suspended, because `kube-flask restore` takes its scratch pod from the template.
     """
-    if settings.backup.kind == "none":
+    if not settings.backup.is_written:
         return
     container = k8s.Container(
         name=NAME,

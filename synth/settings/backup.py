@@ -14,6 +14,7 @@ from pydantic import AfterValidator, BeforeValidator
 from kube_flask.synth.settings.quantity import memory_bytes
 from kube_flask.synth.settings.value_types import (
     Annotation,
+    Flag,
     IntRange,
     LabelName,
     MemoryOrNone,
@@ -195,6 +196,9 @@ class Backup:
     passphrase_secret: Annotated[str, name("a Secret", optional=True)] = ""
     """Required for a bucket: the name of your Secret whose key `password` encrypts the backups. Keep that passphrase
     outside the cluster too. A volume's passphrase is generated."""
+    read_only: Flag = False
+    """If true, this deployment is a clone: it restores from another one's repository, writes nothing there, and has no
+    backups of its own. `kube-flask clone` sets this."""
 
     def __post_init__(self) -> None:
         self._check_location()
@@ -214,6 +218,17 @@ class Backup:
     def has_own_volume(self) -> bool:
         """Whether the repository is a volume of this deployment."""
         return self.kind == "volume" and not self.namespace
+
+    @property
+    def is_written(self) -> bool:
+        """Whether this deployment archives WAL and takes backups."""
+        return self.kind != "none" and not self.read_only
+
+    def check_read_only(self, restore: Restore) -> None:
+        """Raise SettingsError if `read_only` would switch off the backups of anything but a restored copy."""
+        is_copy = restore.is_requested and restore.purpose == "copy" and not self.has_own_volume
+        why = "is only for a copy that is restored from another deployment's backups; use `kube-flask clone`"
+        require(is_copy or not self.read_only, "backup.read_only", why)
 
     @classmethod
     def is_default(cls, setting: str, value: object) -> bool:

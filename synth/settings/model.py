@@ -151,6 +151,7 @@ class Settings:
             why = f"is {ceiling}, less than backup.size ({self.backup_size}); raise it, or remove it"
             require(memory_bytes(ceiling) >= memory_bytes(self.backup_size), "backup.max_size", why)
         self.site.check(self.backup)
+        self.backup.check_read_only(self.restore)
         self.restore.check_purpose(self.copied_roles, self.client_addresses)
         self.monitoring.check(self.databases)
         validate_databases(self.all_databases, self.roles, self.postgres.packages, self.postgres.version)

@@ -27,8 +27,8 @@ APPLIED_FIRST = {"argocd.argoproj.io/sync-wave": "-1"}
 
 
 def is_copy(settings: Settings) -> bool:
-    """Return whether this deployment is a disposable copy, restored from another deployment's backup volume."""
-    return (
+    """Return whether this deployment is disposable: a clone, or restored from another deployment's backup volume."""
+    return settings.backup.read_only or (
         bool(settings.backup.namespace)
         and settings.restore.is_requested
         and settings.restore.purpose != "replacement"

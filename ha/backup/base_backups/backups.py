@@ -106,7 +106,8 @@ class Backups:
     def request(self, kind: str) -> str | None:
         """Request a backup outside the schedule; return why that is not possible, or None."""
         if not self._settings.backup.on:
-            return "the settings say `backup: {kind: none}`"
+            setting = "read_only: true" if self._settings.backup.read_only else "kind: none"
+            return f"the settings say `backup: {{{setting}}}`"
         if self.archiving.term is None:
             return "this instance is not primary"
         if self._running:

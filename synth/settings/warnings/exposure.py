@@ -19,7 +19,7 @@ def exposure_notes(settings: Settings) -> Iterator[str]:
     for key, patch in settings.patches.items():
         if value_at(patch, "spec", "externalIPs"):
             yield f"patches.{key}: externalIPs admits every client that reaches those addresses; use a firewall"
-    if is_copy(settings) and settings.cluster_scoped:
+    if is_copy(settings) and settings.cluster_scoped and not settings.backup.read_only:
         yield (
             "backup.namespace with restore.lineage makes this a disposable copy, so nothing blocks the deletion of "
             "its data; to keep it, remove `restore` once it is restored"
