@@ -37,15 +37,15 @@ install: $(PROGRAM) ## put the kube-flask command on PATH [BIN=folder for its sy
 	  case :$$PATH: in *:"$$bin":*) ;; *) echo "$$bin is not on PATH: export PATH=\"$$bin:\$$PATH\", and add that line to your shell's profile";; esac
 	@echo "next: kube-flask up creates a local cluster; to use an existing cluster, read docs/how-to/install.md"
 up: $(PROGRAM) ## create a local kind cluster and deploy PostgreSQL and the demo app [IMAGES=auto|pull|build MAJOR=18]
-	@$(PY) -m kube_flask.cluster_commands up --images $(IMAGES) $(if $(MAJOR),--set postgres.version=$(MAJOR))
+	@$(PY) -m kube_flask up --preset kind --images $(IMAGES) $(if $(MAJOR),--set postgres.version=$(MAJOR))
 gke: $(PROGRAM) ## create a GKE cluster and deploy to it, see docs/how-to/gke.md [PROJECT=id REGION=us-central1]
-	@$(PY) -m kube_flask.cluster_commands up --on gke --project "$(PROJECT)" $(if $(REGION),--region $(REGION))
+	@$(PY) -m kube_flask up --on gke --project "$(PROJECT)" $(if $(REGION),--region $(REGION))
 down: $(PROGRAM) ## delete the cluster and its data
-	@$(PY) -m kube_flask.cluster_commands down --yes
+	@$(PY) -m kube_flask down --yes
 status: $(PROGRAM) ## show the state of the cluster and which instance is primary
-	@$(PY) -m kube_flask.cluster_commands status
+	@$(PY) -m kube_flask status --preset kind
 images: $(PROGRAM) ## build the three images [REGISTRY=host/path also pushes them, UPDATE=1 updates their packages]
-	@$(PY) -m kube_flask.cluster_commands images --images $(IMAGES) $(if $(REGISTRY),--registry $(REGISTRY)) $(if $(UPDATE),--update)
+	@$(PY) -m kube_flask images --preset kind --images $(IMAGES) $(if $(REGISTRY),--registry $(REGISTRY)) $(if $(UPDATE),--update)
 synth: $(PROGRAM) .make/node ## write the manifests for the default settings to dist/ (ignores my.yaml)
 	@PATH="$(NODE):$$PATH" CDK8S_CHECK_UPGRADE=false node_modules/.bin/cdk8s synth --app 'bash synth/cdk8s_app.sh --defaults'
 lint: $(PROGRAM) ## run ruff on all code, and mypy on all code except tests

@@ -80,9 +80,13 @@ class CommandContext:
         return exit_code_of(verdict)
 
 
-def main(arguments: Sequence[str] | None = None, program: str = "python -m chaos") -> int:
-    """Run one command and return its exit code; `program` is its name in the usage."""
-    args = _parser(program).parse_args(arguments)
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Parse the arguments of `python -m chaos`, run the command and return its exit code."""
+    return run(_parser("python -m chaos").parse_args(arguments))
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run one command and return its exit code."""
     try:
         settings, console = from_environment(), Console(highlight=False)
         with ExitStack() as stack:

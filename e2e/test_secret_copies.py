@@ -120,7 +120,7 @@ def test_the_copy_follows_the_secret_until_its_role_is_deleted(
     assert "an%2Fother" in wait_for_copy(shop, "shop")["DATABASE_URL"]
 
     aim = f"--kubeconfig={settings.kubeconfig} --context={settings.context}"
-    shop.run_blocks([f"{sys.executable} -m kube_flask.cluster_commands rotate --role shop {aim}"])
+    shop.run_blocks([f"{sys.executable} -m kube_flask rotate --role shop {aim}"])
     assert wait_for_copy(shop, "shop_2")["user"] == values(kubectl, TAKEN)["user"] == "shop_2"
 
     kubectl("delete", "role", f"{shop.namespace}.db-shop", f"--namespace={WEB}")

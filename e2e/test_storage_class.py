@@ -38,7 +38,7 @@ for n in $(seq 100000); do
 done
 """
 SHORT_TRIAL = (
-    "import sys; from kube_flask.cluster_commands import main; from kube_flask.commands.grow.storage_class import trial; "
+    "import sys; from kube_flask.__main__ import main; from kube_flask.commands.grow.storage_class import trial; "
     "trial.TIMEOUT_S = 20; sys.exit(main())"
 )
 

@@ -11,8 +11,9 @@ import psycopg2.extensions
 import pytest
 
 from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
+from kube_flask.__main__ import main
 from kube_flask.commands.sessions import command as sessions
-from kube_flask.installation import command_line
+from kube_flask.installation import installation
 from kube_flask.installation.installation import Installation
 from kube_flask.installation.pods import Pod
 
@@ -63,9 +64,7 @@ def installed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., 
     def install(*kubectl: str) -> None:
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-        monkeypatch.setattr(
-            command_line.installation, "find", lambda *_: Installation(kubectl, "shop", "test")
-        )
+        monkeypatch.setattr(installation, "find", lambda *_: Installation(kubectl, "shop", "test"))
 
     return install
 
@@ -82,6 +81,6 @@ def run_sessions(
     monkeypatch.setattr(sessions, "list_pods", lambda _: [pod_for(server)])
 
     def run(*arguments: str) -> tuple[int, str]:
-        return sessions.main(arguments, "kube-flask sessions"), "".join(capsys.readouterr())
+        return main(["sessions", *arguments]), "".join(capsys.readouterr())
 
     return run

@@ -55,7 +55,7 @@ class Runner:
             self._progress.step(f"recreating the cluster, because {note}")
             # Docker cannot remove a node whose disk is stalled.
             self._heal()
-            if self._python(["kube_flask.cluster_commands", "down", "--yes"], CLEAN_UP_S):
+            if self._python(["kube_flask", "down", "--yes"], CLEAN_UP_S):
                 raise SettingsError("The cluster cannot be deleted; fix the error above.")
             self._note.unlink()
             if not self._repair():
@@ -101,7 +101,7 @@ class Runner:
     def _repair(self) -> bool:
         """Heal, deploy, and return whether the cluster then runs the checkout."""
         is_healed = self._heal()
-        if self._python(["kube_flask.cluster_commands", "up"], UP_S):
+        if self._python(["kube_flask", "up", "--preset=kind"], UP_S):
             return False
         # After a restart of the machine, only `up` starts Docker, which healing needs.
         return (is_healed or self._heal()) and self._runs_the_code()

@@ -12,23 +12,29 @@ from pathlib import Path
 from kube_flask.synth.helm.output import NAMESPACE, default_folder, write_chart
 from kube_flask.synth.output import write
 from kube_flask.synth.settings import Settings
-from kube_flask.synth.settings.default_file import settings_files
 from kube_flask.synth.settings.load import UsageError
 from kube_flask.synth.settings.presets import PRESETS
 from kube_flask.synth.settings.published_images import load_with_published_images
 from kube_flask.synth.toolchain import ToolchainError
-from kube_flask.synth.typed import typed
+from kube_flask.typed import typed
 
-__all__ = ["main"]
+__all__ = ["define", "main", "run"]
 
 
-def main(
-    argv: Sequence[str] | None = None, program: str = "python -m synth", *, reads_my_yaml: bool = False
-) -> int:
-    """Run the command and return its exit status: 2 for invalid settings or a missing tool."""
-    parser = argparse.ArgumentParser(
-        prog=program, description="Generate the Kubernetes manifests for the given settings."
-    )
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run the cdk8s app, which never reads my.yaml. Return 2 for invalid settings or a missing tool."""
+    parser = argparse.ArgumentParser(prog="python -m synth")
+    define(parser)
+    try:
+        return run(parser.parse_args(argv))
+    except (UsageError, ToolchainError) as error:
+        print(typed(f"synth: {error}"), file=sys.stderr)
+        return 2
+
+
+def define(parser: argparse.ArgumentParser) -> None:
+    """Add the options."""
+    parser.description = "Generate the Kubernetes manifests for the given settings."
     parser.add_argument(
         "--preset", choices=sorted(PRESETS), help="start from this predefined set of settings"
     )
@@ -37,8 +43,7 @@ def main(
         type=Path,
         action="append",
         metavar="FILE",
-        help="YAML, TOML or JSON settings file; may be repeated, and later files override earlier ones"
-        + (" (default: ./my.yaml, unless --preset is given)" if reads_my_yaml else ""),
+        help="YAML, TOML or JSON settings file; may be repeated, and later files override earlier ones",
     )
     parser.add_argument(
         "--set",
@@ -71,31 +76,29 @@ def main(
         action="store_true",
         help="for measurements only: accept unsafe timeouts and the timing profile bitnami",
     )
-    args = parser.parse_args(argv)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Write the manifests. Raises UsageError and ToolchainError."""
     # cdk8s-cli passes its output folder in this variable.
     out = args.out or Path(os.environ.get("CDK8S_OUTDIR") or "dist")
-    try:
-        allowed = ["failpoints.allowed=true"] if args.allow_failpoints else []
-        allowed += ["timing.allow_unsafe=true"] if args.allow_unsafe_timing else []
-        # Python decodes arguments with the locale's encoding, which may be ASCII.
-        sets = [one.encode(errors="surrogateescape").decode(errors="surrogateescape") for one in args.sets]
-        files = settings_files("synth", args.settings, args.preset) if reads_my_yaml else args.settings
-        settings = load_with_published_images(args.preset, files, [*sets, *allowed])
-        if args.format == "helm":
-            if str(out) == "-":
-                raise UsageError("--out -: a chart needs a folder; `helm template` prints its manifests")
-            # The first load has reported errors and warnings in the user's own terms.
-            sets += [*allowed, f"namespace={NAMESPACE}"]
-            settings = load_with_published_images(args.preset, files, sets, lambda warning: None)
-            out = args.out or default_folder(settings)
-        elif str(out) == "-":
-            # Manifests are UTF-8 in every locale.
-            sys.stdout.buffer.write(stream(settings).encode())
-            return 0
-        names = (write_chart if args.format == "helm" else write)(settings, out)
-    except (UsageError, ToolchainError) as error:
-        print(typed(f"synth: {error}"), file=sys.stderr)
-        return 2
+    allowed = ["failpoints.allowed=true"] if args.allow_failpoints else []
+    allowed += ["timing.allow_unsafe=true"] if args.allow_unsafe_timing else []
+    # Python decodes arguments with the locale's encoding, which may be ASCII.
+    sets = [one.encode(errors="surrogateescape").decode(errors="surrogateescape") for one in args.sets]
+    settings = load_with_published_images(args.preset, args.settings, [*sets, *allowed])
+    if args.format == "helm":
+        if str(out) == "-":
+            raise UsageError("--out -: a chart needs a folder; `helm template` prints its manifests")
+        # The first load has reported errors and warnings in the user's own terms.
+        sets += [*allowed, f"namespace={NAMESPACE}"]
+        settings = load_with_published_images(args.preset, args.settings, sets, lambda warning: None)
+        out = args.out or default_folder(settings)
+    elif str(out) == "-":
+        # Manifests are UTF-8 in every locale.
+        sys.stdout.buffer.write(stream(settings).encode())
+        return 0
+    names = (write_chart if args.format == "helm" else write)(settings, out)
     print(f"synth: {len(names)} files in {out}")
     return 0
 

@@ -16,7 +16,7 @@ MOVE_S = 600
 
 @contextmanager
 def running(
-    deployment: OtherDeployment, *words: str, program: tuple[str, ...] = ("-m", "kube_flask.cluster_commands")
+    deployment: OtherDeployment, *words: str, program: tuple[str, ...] = ("-m", "kube_flask")
 ) -> Iterator[Any]:
     """Start `kube-flask grow`. It is killed when the block ends."""
     settings = deployment.settings

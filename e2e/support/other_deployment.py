@@ -84,9 +84,7 @@ class OtherDeployment:
 
     def _kube_flask(self, *words: str) -> subprocess.CompletedProcess[str]:
         cluster = f"--kubeconfig={self.settings.kubeconfig}", f"--context={self.settings.context}"
-        return self._run(
-            sys.executable, "-m", "kube_flask.cluster_commands", *words, *cluster, cwd=self.settings.root
-        )
+        return self._run(sys.executable, "-m", "kube_flask", *words, *cluster, cwd=self.settings.root)
 
     def follow(self, advice: str) -> None:
         """Run the command in the output of `status`, as it is printed."""

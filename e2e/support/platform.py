@@ -69,7 +69,7 @@ def kube_flask_command(settings: Settings, *words: str) -> list[str]:
     return [
         sys.executable,
         "-m",
-        "kube_flask.cluster_commands",
+        "kube_flask",
         *words,
         *cluster,
         f"--namespace={settings.namespace}",

@@ -4,6 +4,7 @@ synth is the project's cdk8s app, which generates the Kubernetes manifests.
 """
 
 import fcntl
+import os
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -117,6 +118,11 @@ class Settings:
     def workload_nodes(self) -> tuple[str, ...]:
         """The nodes that can run workloads: the control plane is tainted unless it is the only node."""
         return self.nodes[1:] or self.nodes
+
+
+def default_settings() -> Settings:
+    """Return the settings of a command that has no options for them."""
+    return Settings(root=Path(__file__).resolve().parents[2], cache=cache_dir(os.environ))
 
 
 def for_preset(settings: Settings, preset: Preset) -> Settings:

@@ -7,13 +7,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import NoReturn
 
-from kube_flask.installation import command_line
+from kube_flask.installation import choice
 from kube_flask.installation.command_line import Invocation, note
 from kube_flask.installation.instances import Instance, choose, current_primary, probe_all, role_of
-from kube_flask.installation.options import add_installation_options
 from kube_flask.installation.pods import list_pods
 
-__all__ = ["main", "psql_command", "warnings"]
+__all__ = ["define", "parse", "psql_command", "run", "warnings"]
 
 ENVIRONMENT = {
     # psql's home folder is the data volume, and its history can contain passwords.
@@ -27,23 +26,32 @@ IN_TERMINAL = "-c idle_in_transaction_session_timeout=10min -c idle_session_time
 """If the laptop disconnects, a psql with a terminal stays in the pod. It must not keep its locks and its slot."""
 
 
-def main(arguments: Sequence[str], program: str) -> int:
-    """Replace this process with psql. Return an exit code only if there is no instance to connect to."""
-    parser = argparse.ArgumentParser(
-        prog=program,
-        description="Open a superuser's psql session on the current primary, also when the connection limit is full. "
+def define(parser: argparse.ArgumentParser) -> None:
+    """Add the options."""
+    parser.description = (
+        "Open a superuser's psql session on the current primary, also when the connection limit is full. "
         "Standard input, the arguments after --, and psql's exit code pass through. psql runs in the pod, so pass "
-        "a local script on standard input.",
+        "a local script on standard input."
     )
     parser.add_argument("--instance", metavar="NAME", help="the instance's pod (default: the primary)")
     parser.add_argument("--database", metavar="DB", help="the database (default: postgres)")
-    add_installation_options(parser)
+    choice.add_options(parser)
     parser.usage = parser.format_usage().removeprefix("usage: ").rstrip() + " [-- PSQL-ARGUMENTS]"
+
+
+def parse(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> argparse.Namespace:
+    """Parse the arguments up to --, and keep the others for psql."""
     end = arguments.index("--") if "--" in arguments else len(arguments)
     args, unknown = parser.parse_known_args(arguments[:end])
     if unknown:
         parser.error(f"unrecognized arguments: {' '.join(unknown)}; put psql's own arguments after --")
-    return command_line.run("psql", args, lambda found: _open(found, args, arguments[end + 1 :]))
+    args.psql_arguments = arguments[end + 1 :]
+    return args
+
+
+def run(args: argparse.Namespace) -> int:
+    """Replace this process with psql. Raises StepFailed if there is no instance to connect to."""
+    _open(choice.invocation(args, changes=True), args, args.psql_arguments)
 
 
 def _open(invocation: Invocation, args: argparse.Namespace, arguments: Sequence[str]) -> NoReturn:
@@ -52,7 +60,7 @@ def _open(invocation: Invocation, args: argparse.Namespace, arguments: Sequence[
     instance = choose(instances, args.instance, invocation, again)
     terminal = sys.stdin.isatty() and sys.stdout.isatty()
     if terminal:
-        note(f"{instance.name} ({role_of(instance, instances)}) in {invocation.installation}")
+        note(f"{instance.name} ({role_of(instance, instances)})")
     for warning in warnings(instance, instances):
         note(f"warning: {warning}")
     command = psql_command(instance, args.database, arguments, terminal=terminal)

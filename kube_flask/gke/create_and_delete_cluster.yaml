@@ -69,7 +69,7 @@ up:
   ask: [images]
   run:
   - images: gcloud auth configure-docker {s.registry_host} --quiet
-  - images: "{it[platform]} {python} -m kube_flask.cluster_commands images --images {s.images} --registry {s.registry} --tags content"
+  - images: "{it[platform]} {python} -m kube_flask images --preset gke --images {s.images} --registry {s.registry} --tags content"
 - name: synth
   title: manifests
   run:

@@ -25,6 +25,9 @@ class Context:
     file: Path | None = None
     """The kubeconfig file; None for kubectl's default ($KUBECONFIG or ~/.kube/config)."""
 
+    def __str__(self) -> str:
+        return f"{self.name} ({self.server})"
+
 
 def parse(view: str, file: Path | None = None) -> list[Context]:
     """Return the contexts in the output of `kubectl config view --output=json`."""

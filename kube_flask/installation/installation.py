@@ -18,6 +18,7 @@ __all__ = [
     "SAVED_STATEFUL_SET",
     "STATEFUL_SET",
     "Installation",
+    "NotInstalled",
     "find",
     "installation_of",
     "search",
@@ -32,6 +33,10 @@ CONFIG_MAP = "ha"
 PART_OF = "app.kubernetes.io/part-of"
 HELM_RELEASE = "meta.helm.sh/release-name"
 """The annotation that Helm puts on each object of a release."""
+
+
+class NotInstalled(StepFailed):
+    """The namespace or cluster that was searched has no installation."""
 
 
 @dataclass(frozen=True)
@@ -88,7 +93,7 @@ def find(
 
     """
     selected = contexts.select(contexts.discover(shell, settings, kubeconfig), context)
-    program, cluster = contexts.kubectl_program(settings, selected), f"{selected.name} ({selected.server})"
+    program, cluster = contexts.kubectl_program(settings, selected), str(selected)
     namespace, name = search(shell.kubectl(program), cluster, namespace, name)
     return Installation(program, namespace, cluster, name)
 
@@ -116,7 +121,7 @@ def select(items: Iterable[Mapping[str, Any]], where: str, name: str | None) -> 
     if len(found) == 1:
         return found[0]
     if not present:
-        raise StepFailed(f"kube-flask is not installed in {where}")
+        raise NotInstalled(f"kube-flask is not installed in {where}")
     if len(namespaces) > 1:
         raise StepFailed(f"choose an installation with --namespace; {where} has {', '.join(namespaces)}")
     raise StepFailed(f"choose an installation with --name; {where} has {names}")

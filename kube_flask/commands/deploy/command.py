@@ -15,6 +15,7 @@ from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.steps import Step, run_steps
+from kube_flask.commands import RESUME
 from kube_flask.commands.deploy import (
     admission,
     changes,
@@ -27,29 +28,58 @@ from kube_flask.commands.deploy import (
 )
 from kube_flask.commands.deploy.objects import Object
 from kube_flask.commands.deploy.refused_sessions import check as check_sessions
-from kube_flask.installation import contexts, status
+from kube_flask.commands.shared_options import add_build_options, build_settings
+from kube_flask.installation import choice, status
 from kube_flask.installation.diagnosis import Problem
 from kube_flask.installation.installation import STATEFUL_SET, Installation
 from kube_flask.synth.constructs import role_secrets
 from kube_flask.synth.output import write
-from kube_flask.synth.settings import Images
+from kube_flask.synth.settings import Images, presets
 from kube_flask.synth.settings import Settings as Platform
-from kube_flask.synth.settings.default_file import MY_YAML
+from kube_flask.synth.settings.default_file import MY_YAML, settings_files
 from kube_flask.synth.settings.ports import POOLED_PORT, PORT
 from kube_flask.synth.settings.published_images import is_published, load_with_published_images
 from kube_flask.synth.settings.sources import UsageError, to_stderr
 from kube_flask.synth.toolchain import ToolchainError
 from kube_flask.typed import typed
 
-__all__ = ["Deployment", "how_to_connect", "run"]
+__all__ = ["Deployment", "define", "how_to_connect", "run"]
 
 NOTHING_APPLIED = "nothing was applied"
 IS_EMPTY = ": has no settings"
 """The end of the warning about an empty settings file."""
 
 
-def run(args: argparse.Namespace, settings: Settings, console: Console) -> int:
-    """Deploy to the context that the user named, and return the exit code. Raises StepFailed and ValueError."""
+def define(parser: argparse.ArgumentParser) -> None:
+    """Add the options."""
+    parser.description = (
+        "Write the manifests, check the cluster, build and push the images that the registry lacks, show what will "
+        "change and restart, apply, and wait until the database is ready. Running it again changes nothing."
+    )
+    choice.add_cluster_options(parser)
+    parser.add_argument("--dry-run", action="store_true", help="only show what would be built and changed")
+    parser.add_argument(
+        "--no-build", action="store_true", help="do not use Docker: the registry or the nodes have the images"
+    )
+    parser.add_argument(
+        "--out",
+        type=Path,
+        default=Path("dist"),
+        metavar="DIR",
+        help="folder for the manifests (default: dist)",
+    )
+    parser.add_argument(
+        "--timeout", type=int, default=900, metavar="SECONDS", help="how long to wait (default: %(default)s)"
+    )
+    parser.add_argument("--preset", choices=sorted(presets.PRESETS), help="a preset, as for synth")
+    add_build_options(parser)
+    parser.set_defaults(after_interrupt=RESUME)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Deploy, and return the exit code. Raises StepFailed and UsageError."""
+    args.settings = settings_files("deploy", args.settings, args.preset)
+    settings, console = build_settings(args), Console(highlight=False)
     if not args.settings and not args.preset:
         # Applying the defaults from the wrong folder would take away an installation's backups and sizes.
         raise StepFailed(f"there is no {MY_YAML} in this folder", "kube-flask init, or --settings FILE")
@@ -66,11 +96,7 @@ def run(args: argparse.Namespace, settings: Settings, console: Console) -> int:
             "add `images: {registry: HOST/PATH}` to your settings; if the nodes have the images, add --no-build",
         )
     logs = settings.logs / "deploy"
-    known = contexts.discover(Shell(logs / "context.log"), settings, args.kubeconfig)
-    context = contexts.select(known, args.context)
-    program, cluster = contexts.kubectl_program(settings, context), f"{context.name} ({context.server})"
-    installation = Installation(program, platform.namespace, cluster, platform.name)
-    console.print(f"deploy: {installation}", markup=False, soft_wrap=True)
+    installation = choice.choose_for_settings(args, platform)
     with tempfile.TemporaryDirectory(prefix="kube-flask-deploy-") as scratch:
         out = Path(scratch, args.out.name) if args.dry_run else args.out
         deployment = Deployment(args, settings, platform, installation, out, empty_files)

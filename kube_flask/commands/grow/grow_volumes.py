@@ -15,44 +15,20 @@ from rich.console import Console
 
 from kube_flask.base import volumes
 from kube_flask.base.kubectl import Kubectl
-from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed, as_step_failure
 from kube_flask.base.steps import Step, run_steps
 from kube_flask.base.volumes import Claim, Template
 from kube_flask.base.waiting import WaitTimeout, wait_for
-from kube_flask.installation.installation import CONFIG_MAP, STATEFUL_SET, Installation, find
+from kube_flask.installation.installation import CONFIG_MAP, STATEFUL_SET, Installation
 from kube_flask.installation.stateful_sets import BACKUP, StatefulSet, allow_template, follows_data_volumes
 from kube_flask.synth.settings.backup import default_size
 
-__all__ = ["ceiling_advice", "grow", "run"]
+__all__ = ["ceiling_advice", "grow"]
 
 POLL_S = 2.0
 MAX_PODS = 5
 STALL_TIMEOUT_S = 600.0
 """Give up after this long without a volume growing or the storage driver reporting anything new."""
-
-
-def run(
-    settings: Settings,
-    console: Console,
-    size: str,
-    *,
-    kubeconfig: Path | None = None,
-    context: str | None = None,
-    namespace: str | None = None,
-    name: str | None = None,
-) -> int:
-    """Find the installation, resize its volumes and return the exit code.
-
-    Raises:
-        StepFailed: the options do not select exactly one installation, or its volumes cannot have this size.
-
-    """
-    if message := volumes.size_error(size):
-        raise StepFailed(message)
-    logs = settings.logs / "grow"
-    installation = find(Shell(logs / "preflight.log"), settings, kubeconfig, context, namespace, name)
-    return grow(installation, size, console, logs)
 
 
 def grow(installation: Installation, size: str, console: Console, logs: Path) -> int:

@@ -31,25 +31,23 @@ from kube_flask.synth.settings.hints import BITNAMI_PAGE
 from kube_flask.synth.settings.images import REGISTRY
 from kube_flask.synth.settings.load import MAPPING, from_mapping
 from kube_flask.synth.settings.sources import UsageError
-from kube_flask.synth.toolchain import ToolchainError
-from kube_flask.synth.typed import typed
+from kube_flask.typed import typed
 
-__all__ = ["main"]
+__all__ = ["define", "parse", "run"]
 
 INFORMATION = "derived from "
 """Lines of synth that ask for nothing in a new deployment."""
 HEADING = "# Imported from Bitnami's postgresql-ha chart. `kube-flask settings` lists all settings.\n"
 
 
-def parser(program: str) -> argparse.ArgumentParser:
-    """Return the parser of the arguments."""
-    found = argparse.ArgumentParser(
-        prog=program,
-        description="Write my.yaml and the folder migration/ from a release of Bitnami's postgresql-ha chart. "
-        "Print what can stop the migration, what became of each value, and the steps. No cluster is changed.",
-        allow_abbrev=False,
+def define(parser: argparse.ArgumentParser) -> None:
+    """Add the options."""
+    parser.description = (
+        "Write my.yaml and the folder migration/ from a release of Bitnami's postgresql-ha chart. "
+        "Print what can stop the migration, what became of each value, and the steps. No cluster is changed."
     )
-    add = found.add_argument
+    parser.allow_abbrev = False
+    add = parser.add_argument
     add(
         "files",
         nargs="*",
@@ -107,8 +105,7 @@ def parser(program: str) -> argparse.ArgumentParser:
         help="the file to write (default: my.yaml); - is stdout",
     )
     add("--force", action="store_true", help="replace that file if it exists")
-    step_actions.add_arguments(found)
-    return found
+    step_actions.add_arguments(parser)
 
 
 def _version(text: str) -> str:
@@ -123,19 +120,19 @@ def _registry(name: str) -> str:
     return name
 
 
-def main(argv: Sequence[str] | None = None, program: str = "kube-flask import") -> int:
-    """Run the command. Return 2 if it wrote nothing, and 1 if --check found a change."""
-    arguments = parser(program)
-    args = arguments.parse_intermixed_args(argv)
+def parse(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> argparse.Namespace:
+    """Parse the arguments, among which files and options may alternate."""
+    args = parser.parse_intermixed_args(arguments)
     if not (args.files or args.release or args.apply or args.undo):
-        arguments.error("name a values file, or a running release with --release")
-    try:
-        if (status := step_actions.run(args)) is not None:
-            return status
-        lines = _import(args)
-    except (UsageError, ToolchainError) as error:
-        print(typed(f"import: {error}"), file=sys.stderr)
-        return 2
+        parser.error("name a values file, or a running release with --release")
+    return args
+
+
+def run(args: argparse.Namespace) -> int:
+    """Import the release. Return 1 if --check found a change. Raises UsageError if nothing was written."""
+    if (status := step_actions.run(args)) is not None:
+        return status
+    lines = _import(args)
     stream = sys.stderr if str(args.out) == "-" else sys.stdout
     encoding = stream.encoding or "utf-8"
     print(typed(lines).encode(encoding, "backslashreplace").decode(encoding), file=stream)

@@ -18,14 +18,13 @@ from kube_flask.base.kubectl import KubectlError
 from kube_flask.base.shell import StepFailed
 from kube_flask.commands.report.redaction import REDACTED, Redactor, secret_values
 from kube_flask.commands.report.report_contents import Part, parts, read_secrets
-from kube_flask.installation import command_line
+from kube_flask.installation import choice
 from kube_flask.installation.command_line import Invocation, note
 from kube_flask.installation.instances import probe_all
-from kube_flask.installation.options import add_installation_options
 from kube_flask.installation.plain_text import printable
 from kube_flask.installation.pods import list_pods
 
-__all__ = ["collect", "main"]
+__all__ = ["collect", "define", "run"]
 
 FILE_CHARACTERS = 2 << 20
 """Of a longer text, such as a log, the end is kept."""
@@ -46,22 +45,26 @@ class _Blocks(yaml.SafeDumper):
         return super().represent_scalar(tag, value, "|" if "\n" in value else style)
 
 
-def main(arguments: Sequence[str], program: str) -> int:
-    """Run the command and return its exit code."""
-    parser = argparse.ArgumentParser(
-        prog=program,
-        description="Write one archive for a bug report, with the status, the agents' decisions, events, logs, "
+def define(parser: argparse.ArgumentParser) -> None:
+    """Add the options."""
+    parser.description = (
+        "Write one archive for a bug report, with the status, the agents' decisions, events, logs, "
         f"objects and versions. Passwords, keys and tokens are redacted. {USERS_DATA} "
-        "Whatever cannot be collected is listed in the archive's README.txt.",
+        "Whatever cannot be collected is listed in the archive's README.txt."
     )
     parser.add_argument(
         "--out", type=Path, metavar="FILE", help="a new file (default: kube-flask-report-DATE-TIME.tar.gz)"
     )
-    add_installation_options(parser)
-    args = parser.parse_args(arguments)
+    choice.add_options(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Write the archive, and return the exit code."""
     if args.out == Path("-"):
-        parser.error("--out needs a file name; the archive is not written to standard output")
-    return command_line.run("report", args, lambda found: _report(found, args.out))
+        raise argparse.ArgumentError(
+            None, "--out needs a file name; the archive is not written to standard output"
+        )
+    return _report(choice.invocation(args, changes=False), args.out)
 
 
 def _report(invocation: Invocation, out: Path | None) -> int:

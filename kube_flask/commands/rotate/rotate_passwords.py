@@ -9,7 +9,6 @@ not using. An agent is the kube-flask process that manages each pod.
 """
 
 import json
-import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,11 +16,10 @@ from typing import Any
 
 from rich.console import Console
 
-from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.steps import Step, run_steps
 from kube_flask.commands.rotate.rotate_platform_passwords import PlatformRotation
-from kube_flask.installation.installation import STATEFUL_SET, Installation, find
+from kube_flask.installation.installation import STATEFUL_SET, Installation
 from kube_flask.installation.pod_requests import ALL, INSTANCES, POOLERS, Pods, Secret, Task, encoded
 from kube_flask.installation.role_keys import roles_with_all_keys
 from kube_flask.installation.status import site_phase
@@ -29,7 +27,7 @@ from kube_flask.synth.client_options import TLS_KEYS
 from kube_flask.synth.constructs.create_secret import filled, new_password
 from kube_flask.typed import typed
 
-__all__ = ["Login", "idle_login", "login_pair", "rotate", "run"]
+__all__ = ["Login", "idle_login", "login_pair", "rotate"]
 
 PREVIOUS_ROLE = "kube-flask/former-role"
 """An annotation on an application's Secret that names the previous role, which running pods may still use.
@@ -48,31 +46,6 @@ class Login:
     secret: str
     keys: Mapping[str, str]
     acts_as: str
-
-
-def run(
-    settings: Settings,
-    console: Console,
-    role: str | None,
-    *,
-    finish: bool = False,
-    kubeconfig: Path | None = None,
-    context: str | None = None,
-    namespace: str | None = None,
-    name: str | None = None,
-) -> int:
-    """Find the installation, rotate its passwords and return the exit code. Raises StepFailed."""
-    if role == "" or (finish and role is None):
-        raise StepFailed(
-            "name the application's role with --role NAME; rotating the internal passwords needs no --finish"
-        )
-    logs = settings.logs / "rotate"
-    installation = find(Shell(logs / "preflight.log"), settings, kubeconfig, context, namespace, name)
-    named = {"kubeconfig": kubeconfig, "context": context, "namespace": namespace, "name": name}
-    target_options = "".join(
-        f" --{option} {shlex.quote(str(value))}" for option, value in named.items() if value is not None
-    )
-    return rotate(installation, role, console, logs, finish=finish, target_options=target_options)
 
 
 def rotate(

@@ -13,7 +13,7 @@ from typing import Any
 from kube_flask.base.prompt import ask
 from kube_flask.base.shell import StepFailed
 from kube_flask.commands.sessions import end_session, session_summary, session_tables
-from kube_flask.installation import command_line
+from kube_flask.installation import choice
 from kube_flask.installation.activity import Activity, Session, read_activity, with_origins
 from kube_flask.installation.command_line import Invocation, note
 from kube_flask.installation.instances import (
@@ -24,24 +24,22 @@ from kube_flask.installation.instances import (
     probe_all,
     role_of,
 )
-from kube_flask.installation.options import add_installation_options
 from kube_flask.installation.plain_text import printable
 from kube_flask.installation.pods import Pod, list_pods
 from kube_flask.installation.pooler_clients import Pooler, read_poolers
 
-__all__ = ["main"]
+__all__ = ["define", "run"]
 
 POOLERS_S = 8.0
 """How long to wait for the pooler pods after the instances have answered."""
 
 
-def main(arguments: Sequence[str], program: str) -> int:
-    """Run the command and return its exit code."""
-    parser = argparse.ArgumentParser(
-        prog=program,
-        description="Show who uses the connections of each instance and pooler, the oldest transactions, and who "
+def define(parser: argparse.ArgumentParser) -> None:
+    """Add the options."""
+    parser.description = (
+        "Show who uses the connections of each instance and pooler, the oldest transactions, and who "
         "blocks whom. Works when the connection limit is full, and without a primary. "
-        "Exits with 1 if no instance answers.",
+        "Exits with 1 if no instance answers."
     )
     parser.add_argument(
         "--end", type=_pid, metavar="PID", help="show this session, and terminate it after a confirmation"
@@ -51,11 +49,15 @@ def main(arguments: Sequence[str], program: str) -> int:
     )
     parser.add_argument("--yes", action="store_true", help="with --end: do not ask for confirmation")
     parser.add_argument("--json", action="store_true", help="print every session as JSON instead of tables")
-    add_installation_options(parser)
-    args = parser.parse_args(arguments)
+    choice.add_options(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Show the sessions or terminate one, and return the exit code."""
     if args.yes and not args.end:
-        parser.error("--yes requires --end PID")
-    return command_line.run("sessions", args, lambda found: (_end if args.end else _show)(found, args))
+        raise argparse.ArgumentError(None, "--yes requires --end PID")
+    invocation = choice.invocation(args, changes=bool(args.end))
+    return _end(invocation, args) if args.end else _show(invocation, args)
 
 
 def _pid(text: str) -> int:

@@ -9,10 +9,11 @@ from pathlib import Path
 from rich.console import Console
 
 from kube_flask.base.prompt import ask
-from kube_flask.base.settings import Settings
+from kube_flask.base.settings import default_settings
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.steps import Step, run_steps
 from kube_flask.base.waiting import attempts
+from kube_flask.commands import RESUME
 from kube_flask.commands.site import passwords
 from kube_flask.commands.site.decisions import (
     consequences,
@@ -25,6 +26,7 @@ from kube_flask.commands.site.decisions import (
     why_unrelated,
 )
 from kube_flask.commands.site.site import Site, State, find, states
+from kube_flask.installation.command_line import note
 from kube_flask.typed import typed
 
 __all__ = ["define", "run"]
@@ -46,6 +48,7 @@ def define(command: argparse.ArgumentParser) -> None:
     command.description = (
         "Operate two installations with the setting `site`; see docs/how-to/standby-site.md."
     )
+    command.set_defaults(after_interrupt=RESUME)
     actions = command.add_subparsers(dest="action", required=True)
 
     def add(name: str, summary: str, option: str = "") -> argparse.ArgumentParser:
@@ -74,14 +77,17 @@ def define(command: argparse.ArgumentParser) -> None:
     )
 
 
-def run(args: argparse.Namespace, settings: Settings, console: Console) -> int:
+def run(args: argparse.Namespace) -> int:
     """Run a subcommand, and return its exit code. Raises StepFailed."""
+    settings, console = default_settings(), Console(highlight=False)
     logs = settings.logs / "site"
     say = partial(console.print, markup=False, soft_wrap=True)
     shell = Shell(logs / "preflight.log", announce=say)
     sites = find(shell, settings, args.kubeconfig, args.context, args.namespace)
     if args.action == "status":
         return _status(sites, shell, say)
+    for site in sites:
+        note(f"site {site.name}: {site.installation}")
     target = next((site for site in sites if site.name == args.site), None)
     if target is None:
         found = ", ".join(site.name for site in sites)

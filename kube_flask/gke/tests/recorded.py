@@ -17,8 +17,8 @@ from typing import Any
 
 import pytest
 
+from kube_flask.__main__ import main
 from kube_flask.base.settings import cache_dir
-from kube_flask.cluster_commands import main
 from kube_flask.commands.deploy import readiness
 from kube_flask.gke import cli, tool
 from kube_flask.installation import up_readiness

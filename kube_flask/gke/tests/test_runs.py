@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kube_flask.cluster_commands import exclusive_lock
+from kube_flask.base.settings import exclusive_lock
 from kube_flask.gke import tool
 from kube_flask.gke.tests.examples import made
 from kube_flask.gke.tests.recorded import Tools, parts

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from kube_flask.cluster_commands import main
+from kube_flask.__main__ import main
 from kube_flask.gke.tests.examples import SETTINGS, made
 
 WRONG: list[tuple[dict[str, Any], str]] = [

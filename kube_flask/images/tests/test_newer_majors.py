@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from kube_flask.__main__ import parse
 from kube_flask.base import docker
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed
-from kube_flask.cluster_commands import _with_image_settings, parser
+from kube_flask.commands.shared_options import with_image_settings
 from kube_flask.images import builder, newer_majors, package_cache, publish
 from kube_flask.offline import conda, wheels
 from kube_flask.offline.sources import Source
@@ -56,7 +57,7 @@ def builds(monkeypatch):
 
 def tag_for(*sets):
     words = [word for one in ("postgres.version=18", *sets) for word in ("--set", one)]
-    settings = _with_image_settings(parser().parse_args(["images", *words]), PLAIN)
+    settings = with_image_settings(parse("images", [*words]), PLAIN)
     return publish.named(settings, ONLINE, None, "release")["postgres"].partition(":")[2]
 
 

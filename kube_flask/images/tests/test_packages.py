@@ -7,10 +7,11 @@ from typing import Any
 
 import pytest
 
+from kube_flask.__main__ import parse
 from kube_flask.base import docker
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed
-from kube_flask.cluster_commands import _with_image_settings, parser
+from kube_flask.commands.shared_options import with_image_settings
 from kube_flask.images import builder, packages, publish
 from kube_flask.offline import wheels
 from kube_flask.offline.sources import Source
@@ -24,7 +25,7 @@ WITH = replace(PLAIN, packages=(VECTOR,))
 
 
 def settings_from(*words: str) -> Settings:
-    return _with_image_settings(parser().parse_args(words), PLAIN)
+    return with_image_settings(parser().parse_args(words), PLAIN)
 
 
 def test_settings_come_from_a_file_and_the_command_line(tmp_path: Path) -> None:
@@ -32,8 +33,8 @@ def test_settings_come_from_a_file_and_the_command_line(tmp_path: Path) -> None:
     file.write_text(
         f"postgres: {{packages: [{VECTOR}]}}\nimages: {{registry: corp/db, tag: v1}}\ntodo: {{enabled: true}}"
     )
-    args = parser().parse_args(["images", "--settings", str(file), "--set", "images.tag.todo=v2"])
-    found = _with_image_settings(args, replace(PLAIN, files=(file,)))
+    args = parse("images", ["--settings", str(file), "--set", "images.tag.todo=v2"])
+    found = with_image_settings(args, replace(PLAIN, files=(file,)))
     assert found.packages == (VECTOR,)
     assert found.names == ("corp/db/todo:v2", "corp/db/postgres:v1", "corp/db/pgpool:v1")
 

@@ -2,9 +2,10 @@
 
 from pathlib import Path
 
+from kube_flask.__main__ import parse
 from kube_flask.base.manifests import documents, image_names
 from kube_flask.base.settings import Settings
-from kube_flask.cluster_commands import _with_image_settings, parser
+from kube_flask.commands.shared_options import with_image_settings
 from kube_flask.synth.output import write
 from kube_flask.synth.settings.load import load
 
@@ -13,7 +14,7 @@ SETS = ["todo.enabled=false", "backup.kind=volume", "monitoring.exporter=true", 
 
 def test_the_manifests_use_the_two_images_that_are_built(tmp_path):
     write(load(sets=SETS), tmp_path)
-    args = parser().parse_args(["images", *(f"--set={one}" for one in SETS)])
-    built = _with_image_settings(args, Settings(root=Path("/r"), cache=tmp_path)).names
+    args = parse("images", [*(f"--set={one}" for one in SETS)])
+    built = with_image_settings(args, Settings(root=Path("/r"), cache=tmp_path)).names
     assert image_names(documents(tmp_path)) == sorted(built)
     assert [name.partition(":")[0] for name in built] == ["kube-flask/postgres", "kube-flask/pgpool"]

@@ -15,10 +15,8 @@ from typing import Any
 
 from rich.console import Console
 
-from kube_flask.base import volumes
 from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.base.prompt import confirm
-from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed, as_step_failure
 from kube_flask.base.signals import interrupted_by_signals, signals_deferred
 from kube_flask.base.steps import Step, run_steps
@@ -34,7 +32,7 @@ from kube_flask.commands.grow.storage_class.decisions import (
 )
 from kube_flask.commands.grow.storage_class.observe import READERS, claim_name, in_pod, observe, used_bytes
 from kube_flask.commands.grow.storage_class.trial import Group, Trial, volumes_of
-from kube_flask.installation.installation import STATEFUL_SET, Installation, find
+from kube_flask.installation.installation import STATEFUL_SET, Installation
 from kube_flask.installation.stateful_sets import BACKUP, StatefulSet, allow_template, follows_data_volumes
 from kube_flask.synth.settings.backup import default_size
 
@@ -51,30 +49,21 @@ MAX_FILL = 0.9
 
 
 def run(
-    settings: Settings,
-    console: Console,
+    installation: Installation,
     storage_class: str,
     size: str | None,
+    console: Console,
+    logs: Path,
     *,
     yes: bool = False,
-    kubeconfig: Path | None = None,
-    context: str | None = None,
-    namespace: str | None = None,
-    name: str | None = None,
 ) -> int:
-    """Find the installation, move its instances and return the exit code. size: a new `storage.size`.
+    """Move the instances and return the exit code. size: a new `storage.size`.
 
     Raises:
-        StepFailed: the options do not select exactly one installation, or a preflight check failed.
+        StepFailed: a preflight check failed.
 
     """
-    if not CLASS_NAME.fullmatch(storage_class):
-        raise StepFailed(f"{storage_class!r} is not the name of a StorageClass")
-    if size is not None and (message := volumes.size_error(size)):
-        raise StepFailed(message)
-    logs = settings.logs / "grow"
     preflight = Shell(logs / "preflight.log")
-    installation = find(preflight, settings, kubeconfig, context, namespace, name)
 
     def step(name: str, title: str, action: Callable[[Move], str]) -> Step:
         def ensure(shell: Shell) -> str:

@@ -8,7 +8,7 @@ from signal import SIGINT, SIGTERM, raise_signal
 import pytest
 from rich.console import Console
 
-import kube_flask.cluster_commands
+from kube_flask.__main__ import main
 from kube_flask.base.shell import StepFailed
 from kube_flask.commands.restore import restore_test
 from kube_flask.commands.restore.partial_restore import scratch_job
@@ -213,5 +213,5 @@ def test_without_backups_no_job_is_created(fake, tmp_path):
 )
 def test_wrong_options_are_a_usage_error(capsys, options, error):
     with pytest.raises(SystemExit, match=r"^2$"):
-        kube_flask.cluster_commands.main(["restore", *options.split()])
+        main(["restore", *options.split()])
     assert error in capsys.readouterr().err

@@ -1,16 +1,13 @@
 """`kube-flask init`: writes my.yaml and cdk8s.yaml into the current folder."""
 
-from __future__ import annotations
-
 import argparse
-import sys
-from collections.abc import Sequence
 from pathlib import Path
 
 from kube_flask.synth.settings.published_images import published
-from kube_flask.synth.typed import typed
+from kube_flask.synth.settings.sources import UsageError
+from kube_flask.typed import typed
 
-__all__ = ["main"]
+__all__ = ["define", "run"]
 
 OWN_IMAGES = """\
 # Required: the registry to which `kube-flask deploy` pushes the images, and from which the nodes pull them.
@@ -59,12 +56,15 @@ app: >-
 """
 
 
-def main(argv: Sequence[str] | None = None, program: str = "kube-flask init") -> int:
-    """Write the files that do not exist yet. Return 2 if the folder is not writable."""
-    description = (
+def define(parser: argparse.ArgumentParser) -> None:
+    """Describe the command, which has no options."""
+    parser.description = (
         "Write a commented my.yaml and a cdk8s.yaml into the current folder. Existing files are kept."
     )
-    argparse.ArgumentParser(prog=program, description=description).parse_args(argv)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Write the files that do not exist yet. Raises UsageError if the folder is not writable."""
     registry = published().get("images.registry")
     images = PUBLISHED_IMAGES.format(registry=registry) if registry else OWN_IMAGES
     for name, text in (("my.yaml", SETTINGS.format(images=images)), ("cdk8s.yaml", CDK8S)):
@@ -74,8 +74,7 @@ def main(argv: Sequence[str] | None = None, program: str = "kube-flask init") ->
         except FileExistsError:
             print(f"init: kept the existing {name}")
         except OSError as error:
-            print(f"init: {name} cannot be written ({error.strerror})", file=sys.stderr)
-            return 2
+            raise UsageError(f"{name} cannot be written ({error.strerror})") from None
         else:
             print(f"init: wrote {name}")
     edit = "review my.yaml" if registry else "set images.registry in my.yaml"
