@@ -48,10 +48,6 @@ class Waiter:
         if primary is None or not primary.get("backup"):
             return Progress("no primary reports the state of the backups", is_stuck=True)
         name, status = primary["name"], primary["backup"]
-        if "request" not in status:
-            return Progress(
-                f"{name} runs an older release, which cannot report the result; finish the upgrade", 1
-            )
         request = status["request"]
         if self._asked[-1:] != [(name, primary["leads"])] or (
             request["state"] == "abandoned" and request["number"] > self._number

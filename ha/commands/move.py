@@ -96,9 +96,7 @@ def _run(
     print(json.dumps(status, indent=2) if as_json else "\n".join(map(_printable, report(status))))
     if action in ("stop", "reopen"):
         return 0 if status["finished"] and status["phase"] in ("stopped", "reopened") else 1
-    # A primary of an earlier release does not tell a difference from a comparison that did not finish.
-    has_differed = status.get("differed", status["result"] and not status.get("equal"))
-    has_failed = not _is_settled(status) or status["differences"] or has_differed
+    has_failed = not _is_settled(status) or status["differences"] or status["differed"]
     # The databases here are then empty or outdated, so a script must not go on to remove the source.
     is_given_up = status.get("source_reopened") or status["phase"] in ("stopped", "reopened")
     is_given_up = is_given_up or (action == "switch" and status["phase"] != "switched")

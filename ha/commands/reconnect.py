@@ -39,7 +39,7 @@ def _request(settings: Settings, pool: str, database: str | None) -> tuple[bool,
             "POST", settings, pool, "reconnect", TIMEOUT_S, {"database": database}, token="read_token"
         )
         if answer.status_code == HTTPStatus.NOT_FOUND:
-            return False, "it runs no PgBouncer, or an older release without this command"
+            return False, "it runs no PgBouncer"
         if not answer.ok:
             return False, answer.text.strip()
         names = answer.json()["recycled"]

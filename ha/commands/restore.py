@@ -29,7 +29,7 @@ from ha.commands.interrupts import interruptible, say
 from ha.commands.restore_advice import without_instances
 from ha.commands.restore_done import done
 from ha.commands.restore_space import enlarge, planned_size
-from ha.commands.restore_steps import affected_instances, carry_out, refused, set_aside_on
+from ha.commands.restore_steps import affected_instances, carry_out, refused
 from ha.commands.restore_undo import Undo, why_not_archivable
 from ha.commands.status import primary_among
 from ha.postgres.growth.claims import quantity
@@ -92,13 +92,13 @@ def _confirm_target(
         raise RestoreRefused(why)
     is_archived = settings.backup.on and any(node.get("whole") for node in nodes)
     undo = _undo(tool, own, is_restored=name == own and str(wanted) == "latest") if is_archived else None
-    say(_warning(settings.cluster, name, wanted))
+    say(_warning(settings.namespace, name, wanted))
     if name != present and (warning := newer_data_warning(tool.histories(), name)):
         say(f"\n{warning}\n")
     if size:
         say(f"The volumes first grow to {quantity(size)} for both copies, and cannot shrink again.")
     if undo:
-        say(_undo_outlook(settings, nodes, undo))
+        say(_undo_outlook(nodes, undo))
     if why := why_not_confirmed(settings, prompt, yes=yes):
         raise RestoreRefused(why)
     # Without a terminal, the typed answer leaves no line break.
@@ -141,10 +141,9 @@ def _undo(tool: ArchiveReader, lineage: str, *, is_restored: bool) -> Undo:
     return Undo(lineage, archived_to, is_restored)
 
 
-def _undo_outlook(settings: Settings, nodes: list[dict[str, Any]], undo: Undo) -> str:
+def _undo_outlook(nodes: list[dict[str, Any]], undo: Undo) -> str:
     """Return whether the restore can be undone, as far as that is known while the instances run."""
-    primary = primary_among(nodes)
-    why = why_not_archivable(nodes, is_older=primary is not None and set_aside_on(settings, primary) is None)
+    why = why_not_archivable(nodes)
     if why or undo.archived_to is None:
         return undo.warning(why, is_certain=False)
     return f"All WAL up to the stop is archived first, so `{undo.command}` undoes the restore."
@@ -235,13 +234,13 @@ def _choose_backups(
     )
 
 
-def _warning(cluster: str, lineage: str, wanted: RecoveryPoint) -> str:
+def _warning(namespace: str, lineage: str, wanted: RecoveryPoint) -> str:
     """Return the warning that the operator must read before confirming."""
     # Do not repeat the target time if `wanted.note`, which is printed first, already states it.
     when = "then" if wanted.spoken in wanted.note else f"at {wanted.spoken}"
     note = f"{wanted.note}\n" if wanted.note else ""
     return (
-        f"{note}All databases of {cluster} will be as they were {when}, from the backups of {lineage}.\n"
+        f"{note}All databases in the namespace {namespace} will be as they were {when}, from the backups of {lineage}.\n"
         "Later writes will be lost. Each instance keeps its current data until `ha restore --done`, so it needs disk\n"
         "space for both copies. The databases are unavailable until the restore is complete."
     )

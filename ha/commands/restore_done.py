@@ -12,14 +12,13 @@ from ha.commands.confirm import ask, why_not_confirmed
 from ha.commands.interrupts import INTERRUPTED, interruptible, interrupts_noted, say
 from ha.commands.restore_steps import affected_instances, refused, send_step, set_aside_on
 from ha.commands.status import primary_among
-from ha.postgres.data_removal import SET_ASIDE
 from ha.postgres.limits.disk_space import MB
 from ha.site.report import phase, standby_problems
 
 __all__ = ["done"]
 
-Listing = Mapping[str, list[dict[str, Any]] | None]
-"""The directories by instance; None if its agent is too old to list them."""
+Listing = Mapping[str, list[dict[str, Any]]]
+"""The directories by instance."""
 AGAIN = "run this again when `ha status` is healthy"
 
 
@@ -47,7 +46,7 @@ def _done(settings: Settings, confirm: Callable[[], str | None]) -> int:
     # An instance that is down must not keep the others from freeing the space for a clone.
     absent = [f"{node['name']} cannot be reached" for node in nodes if "error" in node]
     found = {node["name"]: set_aside_on(settings, node["name"]) for node in nodes if "error" not in node}
-    listing = {name: directories for name, directories in found.items() if directories != []}
+    listing = {name: directories for name, directories in found.items() if directories}
     if listing and (code := _delete(settings, listing, confirm)):
         return code
     if left := why or ", ".join(absent):
@@ -70,28 +69,25 @@ def _delete(settings: Settings, listing: Listing, confirm: Callable[[], str | No
         return refused(why)
 
     def send(name: str) -> list[str]:
-        names = {"names": [one["name"] for one in found]} if (found := listing[name]) else {}
-        return send_step(settings, [settings.member(name)], {"step": "done", **names})
+        names = [one["name"] for one in listing[name]]
+        return send_step(settings, [settings.member(name)], {"step": "done", "names": names})
 
     with interrupts_noted("ha restore: the deletion has begun, and goes on"), ThreadPoolExecutor() as threads:
         if failures := [failure for each in threads.map(send, listing) for failure in each]:
             return refused(f"{'; '.join(failures)}; `ha status` lists the data that is left")
-        result = "the set-aside data was deleted" if any(listing.values()) else "no set-aside data is left"
-        say(f"ha restore: {result} on {', '.join(listing)}")
+        say(f"ha restore: the set-aside data was deleted on {', '.join(listing)}")
     return 0
 
 
 def _lines(listing: Listing) -> Iterator[str]:
     for name, directories in listing.items():
-        if directories is None:
-            yield f"  {name}  {SET_ASIDE}*, if any (its agent is of an older release, and cannot list them)"
-        for one in directories or ():
+        for one in directories:
             yield f"  {name}  {one['name']}  {one['bytes'] // MB:,} MB  set aside {age(one['age_s'])} ago"
 
 
 def _running_servers(listing: Listing) -> Iterator[str]:
     for name, directories in listing.items():
-        for one in directories or ():
+        for one in directories:
             if one["pid"]:
                 yield f"a PostgreSQL server (pid {one['pid']}) runs in {one['name']} on {name}"
 

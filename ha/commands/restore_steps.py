@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from http import HTTPStatus
 from typing import Any
 
 from ha.backup.restore.restore_in_place import HOLD_S
 from ha.base.settings import Member, Settings
 from ha.commands.interrupts import INTERRUPTED, interrupts_noted, say
-from ha.commands.restore_undo import OLDER_AGENT, Undo, last_primary
+from ha.commands.restore_undo import Undo, last_primary
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
 
@@ -33,17 +32,12 @@ def affected_instances(settings: Settings) -> list[dict[str, Any]]:
     return [dict(one) for one in nodes if "error" not in one or not settings.member(one["name"]).is_reader]
 
 
-def set_aside_on(settings: Settings, name: str) -> list[dict[str, Any]] | None:
-    """Return the directories that an instance has set aside, or None if its agent is too old to list them.
-
-    Raises OSError.
-    """
+def set_aside_on(settings: Settings, name: str) -> list[dict[str, Any]]:
+    """Return the directories that an instance has set aside. Raises OSError."""
     try:
         answer = call("GET", settings, settings.member(name).host, "restore", STEP_S)
     except RequestError as error:
         raise OSError(f"{name} did not respond ({type(error).__name__})") from error
-    if answer.status_code in (HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
-        return None
     if not answer.ok:
         raise OSError(f"{name}: {answer.text.strip()}")
     return list(answer.json()["set_aside"])
@@ -84,7 +78,7 @@ class _Preparation:
                 # The old lineage has ended with an incomplete segment, so a signal no longer aborts the restore.
                 say(f"{undo.lineage} has all WAL up to the stop")
                 return
-            if undo.is_restored and self._primary and OLDER_AGENT not in why:
+            if undo.is_restored and self._primary:
                 raise Aborted(f"`latest` would lack acknowledged writes, because {why}")
             say(undo.warning(why))
         self._end_if_interrupted()
@@ -130,8 +124,6 @@ class _Preparation:
             answer = call("POST", self._settings, host, "restore", STEP_S, order={"step": "archive"})
         except RequestError as error:
             raise Aborted(f"{name} did not respond ({type(error).__name__})") from error
-        if answer.status_code == HTTPStatus.BAD_REQUEST:
-            return f"{name} {OLDER_AGENT}"
         return int(answer.json()["left"]) if answer.ok else f"{name} cannot archive: {answer.text.strip()}"
 
     def _end_if_interrupted(self) -> None:

@@ -15,9 +15,8 @@ from ha.backup.report import backup_status
 from ha.commands.status import primary_among
 from ha.quorum.record import NEVER, Record, memory_from_json
 
-__all__ = ["OLDER_AGENT", "Undo", "last_primary", "why_not_archivable"]
+__all__ = ["Undo", "last_primary", "why_not_archivable"]
 
-OLDER_AGENT = "runs an older release, which archives nothing after it has stopped"
 KEPT = "only in the data that the instances set aside, until `ha restore --done`"
 
 
@@ -60,13 +59,11 @@ def last_primary(nodes: Sequence[Mapping[str, Any]]) -> tuple[str, int] | None:
     return (names[0], epoch) if names and epoch != NEVER else None
 
 
-def why_not_archivable(nodes: Sequence[Mapping[str, Any]], *, is_older: bool) -> str:
-    """Return why the WAL up to the stop will probably not be archived, or "". is_older: the primary's agent is."""
+def why_not_archivable(nodes: Sequence[Mapping[str, Any]]) -> str:
+    """Return why the WAL up to the stop will probably not be archived, or an empty string."""
     primary, status = primary_among([dict(node) for node in nodes]), backup_status(nodes)
     if primary is None or status is None:
         return "no instance is primary"
-    if is_older:
-        return f"{primary} {OLDER_AGENT}"
     if status.get("broken"):
         return "WAL was lost before it was archived"
     return f"the backups fail ({status['error']})" if status.get("error") else ""

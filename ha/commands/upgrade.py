@@ -74,8 +74,8 @@ def _check(settings: Settings, primary: str, waivers: Mapping[str, bool]) -> Map
 
 
 def _findings(plan: Mapping[str, Any]) -> list[str]:
-    """Return the lines about what the upgrade leaves to do. An older agent reports none."""
-    lines = [f"pg_upgrade warns: {warning}" for warning in plan.get("warnings", ())]
+    """Return the lines about what the upgrade leaves to do. An agent of release 0.16 reports no indexes or notes."""
+    lines = [f"pg_upgrade warns: {warning}" for warning in plan["warnings"]]
     if indexes := plan.get("indexes"):
         lines += [
             f"PostgreSQL {plan['to']} treats some text differently, so the upgrade rebuilds these indexes. "

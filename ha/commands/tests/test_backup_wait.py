@@ -31,7 +31,6 @@ BEFORE, RUNNING, NEW = primary(4, "done", "old"), primary(5, "running"), {"name"
         ([BEFORE, primary(5, "archiving", error="403")], 1, 1, "not complete: 403"),
         ([BEFORE, *[RUNNING] * 200, primary(5, "done", "slow")], 0, 1, "slow is complete"),
         ([primary(0, "running", epoch=n) for n in range(4)], 1, 3, "the primary changed 3 times"),
-        ([{"name": "postgres-0", "leads": 1, "backup": {"error": ""}}], 1, 0, "older release"),
         (
             [*[primary(4, "done", running="full")] * 200, BEFORE, primary(5, "done", "F")],
             0,

@@ -80,7 +80,6 @@ class Agents:
         self.batches = [Response(200, '{"left": 0}')]
         """The answers to the step `archive`."""
         self.set_aside: dict[str, Any] = {f"postgres-{i}": [BEFORE] for i in range(3)}
-        """None for an agent of an older release."""
         self.orders: list[Any] = []
         self.during = lambda step, name: None
 
@@ -111,7 +110,7 @@ class Agents:
         name = host.partition(".")[0]
         if method == "GET":
             found = self.set_aside.get(name, [])
-            return Response(404 if found is None else 200, json.dumps({"set_aside": found}))
+            return Response(200, json.dumps({"set_aside": found}))
         self.requests_sent.append((order["step"], name))
         self.orders.append(order)
         self.during(order["step"], name)
@@ -146,7 +145,7 @@ def test_all_instances_stop_before_any_begins_and_the_first_begins_last(
     assert agents.requests_sent[-1] == ("begin", "postgres-0")
 
 
-def test_nothing_is_done_unless_the_cluster_name_is_typed(agents: Agents, cluster: Settings) -> None:
+def test_nothing_is_done_unless_the_namespace_is_typed(agents: Agents, cluster: Settings) -> None:
     assert restore(cluster, "latest", "", prompt=lambda _: "yes") == 1
     assert agents.requests_sent == []
 
@@ -211,17 +210,17 @@ def test_an_archiving_error_is_part_of_the_message(
     [
         (
             "1970-01-01T01:00:00Z",
-            "All databases of kube-flask will be as they were at 1970-01-01 01:00:00 UTC, from",
+            "All databases in the namespace kube-flask will be as they were at 1970-01-01 01:00:00 UTC, from",
         ),
         (
             "1970-01-01 01:00:00.5",
-            "No zone was given, so UTC is taken.\nAll databases of kube-flask will be as they",
+            "No zone was given, so UTC is taken.\nAll databases in the namespace kube-flask will be as they",
         ),
         (
             "Thu Jan  1 01:00:00 UTC 1970",
-            "is read as 1970-01-01 01:00:00 UTC.\nAll databases of kube-flask will be ",
+            "is read as 1970-01-01 01:00:00 UTC.\nAll databases in the namespace kube-flask will be ",
         ),
-        ("latest", "All databases of kube-flask will be as they were at latest, from"),
+        ("latest", "All databases in the namespace kube-flask will be as they were at latest, from"),
     ],
 )
 def test_the_prompt_shows_how_the_recovery_target_was_parsed(
@@ -416,18 +415,16 @@ def test_only_the_primary_of_the_last_epoch_has_every_write(records, expected):
 
 
 @pytest.mark.parametrize(
-    ("primary", "is_older", "why"),
+    ("primary", "why"),
     [
-        ({"leads": None, "backup": None}, False, "no instance is primary"),
-        ({}, True, "postgres-1 runs an older release"),
-        ({"backup": {"lineage": LINEAGE, "error": "it is full"}}, False, "the backups fail (it is full)"),
-        ({"backup": {"lineage": LINEAGE, "broken": True}}, False, "WAL was lost before it was archived"),
+        ({"leads": None, "backup": None}, "no instance is primary"),
+        ({"backup": {"lineage": LINEAGE, "error": "it is full"}}, "the backups fail (it is full)"),
+        ({"backup": {"lineage": LINEAGE, "broken": True}}, "WAL was lost before it was archived"),
     ],
 )
-def test_what_an_undo_may_lack_is_said_before_the_prompt(agents, cluster, capsys, primary, is_older, why):
+def test_what_an_undo_may_lack_is_said_before_the_prompt(agents, cluster, capsys, primary, why):
     agents.lead()
     agents.nodes[1] |= primary
-    agents.set_aside["postgres-1"] = None if is_older else []
     assert restore(cluster, EARLIER, "", prompt=lambda _: "no") == 1
     out = capsys.readouterr().out
     assert f"an undo of this restore may lack the writes after 1970-01-01 01:23:20 UTC, because {why}" in out
@@ -444,19 +441,11 @@ def test_no_undo_is_offered_for_a_lineage_without_a_backup(agents, cluster, caps
     assert "archive" not in agents.steps
 
 
-@pytest.mark.parametrize(
-    ("at", "answer", "why"),
-    [
-        (EARLIER, Response(500, "it is full"), "postgres-1 cannot archive: it is full"),
-        (EARLIER, Response(400, "unknown step"), "postgres-1 runs an older release"),
-        ("latest", Response(400, "unknown step"), "postgres-1 runs an older release"),
-    ],
-)
-def test_what_an_undo_lacks_is_said_before_any_data_is_set_aside(agents, cluster, capsys, at, answer, why):
+def test_what_an_undo_lacks_is_said_before_any_data_is_set_aside(agents, cluster, capsys):
     agents.lead()
-    agents.batches, said = [answer], []
+    agents.batches, said, why = [Response(500, "it is full")], [], "postgres-1 cannot archive: it is full"
     agents.during = lambda step, name: said.append(capsys.readouterr().out) if step == "begin" else None
-    assert confirmed(cluster, at) == 0
+    assert confirmed(cluster) == 0
     assert any("will lack the writes after" in line and why in line for line in "".join(said).splitlines())
 
 
@@ -524,10 +513,9 @@ def test_done_asks_for_the_namespace(restored, cluster):
     assert done(cluster, prompt=lambda _: "kube-flask") == 0
 
 
-@pytest.mark.parametrize(("found", "steps"), [([], []), (None, ["done"])], ids=["new agent", "older agent"])
-def test_done_reports_no_deletion_that_it_does_not_know_of(restored, cluster, capsys, found, steps):
-    restored.set_aside = {"postgres-1": found}
-    assert (done(cluster, yes=True), restored.steps) == (0, steps)
+def test_done_reports_no_deletion_if_nothing_was_set_aside(restored, cluster, capsys):
+    restored.set_aside = {}
+    assert (done(cluster, yes=True), restored.steps) == (0, [])
     assert "was deleted" not in capsys.readouterr().out
 
 
