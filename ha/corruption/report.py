@@ -1,9 +1,8 @@
-"""Present the checksum scan's results in `ha status` and as metrics."""
+"""Present the checksum scan's results as metrics."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterator
 
 from prometheus_client import Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
@@ -11,26 +10,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from ha.net.http import PREFIX
 from ha.postgres.monitoring.status import NodeStatus
 
-__all__ = ["corruption_families", "corruption_problems", "corruption_warnings"]
-
-
-def corruption_problems(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
-    """Return one message for each instance that has confirmed damage."""
-    return [
-        f"instance {node['name']} has corrupt pages (checksum failures) in {', '.join(node['corrupt'])}"
-        for node in nodes
-        if node.get("corrupt")
-    ]
-
-
-def corruption_warnings(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
-    """Return one message for each instance that is still locating a checksum failure."""
-    return [
-        f"instance {node['name']} had a checksum failure in {', '.join(node['suspect'])}, "
-        "and is searching for the relation"
-        for node in nodes
-        if node.get("suspect")
-    ]
+__all__ = ["corruption_families"]
 
 
 def corruption_families(me: NodeStatus, failures: int) -> Iterator[Metric]:

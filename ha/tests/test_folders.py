@@ -28,6 +28,7 @@ FOLDERS = (
     "quorum",
     "net",
     "base",
+    "status",
     "module",
 )
 """The folders, from the highest layer to the lowest."""

@@ -25,7 +25,9 @@ from e2e.lifecycle.sequences import (
     shrink,
     spell,
 )
-from ha.commands.client_access import access_problems, with_checks
+from ha.commands.status import with_checks
+from ha.status.client_access import access_problems
+from ha.status.model import PoolerStatus
 
 A, AB, AC = frozenset("a"), frozenset("ab"), frozenset("ac")
 
@@ -134,4 +136,4 @@ def test_the_status_finds_no_problem_with_the_stand_in_for_the_poolers(settings,
         threading.Thread(target=server.handle_request, daemon=True).start()
         settings = replace(settings, agent_port=server.server_port)
         [pooler] = with_checks(settings, [{"name": "pgpool-0"}], {"pgpool-0": "127.0.0.1"})
-    assert access_problems([], [pooler]) == []
+    assert access_problems([], [PoolerStatus.parse(pooler)]) == []

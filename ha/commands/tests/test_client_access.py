@@ -1,21 +1,27 @@
 """`ha status` is healthy only if a new client can log in and commit, and says why not."""
 
 import json
-from dataclasses import replace
 
 import pytest
 
-from ha.base.settings import Pooled
 from ha.commands import status
-from ha.commands.client_access import access_problems, connections_line, limit_warnings, with_checks
 from ha.commands.status import Report, with_client_access
 from ha.commands.tests.test_status import NODES, node, pool, settings
 from ha.net.http import Answer, Route
 from ha.site.tests.test_decide import STANDBY
+from ha.status import client_access
+from ha.status.client_access import connections_line, limit_warnings
+from ha.status.model import InstanceStatus, PoolerStatus
 from ha.tests.local_http import serving
 
 FULL = {"cause": "full", "used": 60, "limit": 60}
 SESSIONS, LOG = "`kube-flask sessions`", "`kubectl logs pgpool-a`"
+
+
+def access_problems(nodes, pools):
+    return client_access.access_problems(
+        [*map(InstanceStatus.parse, nodes)], [*map(PoolerStatus.parse, pools)]
+    )
 
 
 def problems(primary=None, **poolers):
@@ -37,6 +43,7 @@ def problems(primary=None, **poolers):
         ("pgbouncer", {"cause": "hangs"}, "has not answered a new client within 5 s", LOG, False),
         ("primary", {"cause": "closed"}, "pg_hba.conf", "`kubectl delete pod postgres-0`", False),
         ("primary", {"cause": "read_only", "detail": "ALTER ROLE ALL"}, "ALTER ROLE ALL has", "psql`", True),
+        ("primary", {"cause": "wraparound"}, "refuses all writes", "runbook WraparoundApproaching", True),
         ("pgpool", FULL, "pgpool (port 5432) in pgpool-a is full", SESSIONS, True),
         ("pgpool", {"cause": "closed"}, "finds no primary that accepts clients", LOG, False),
         ("pgpool", {"cause": "refused", "detail": "{why}"}, "refuses a new client ({why})", LOG, False),
@@ -78,7 +85,6 @@ READER = {"name": "postgres-reader-0", "state": "streaming", "sync_state": "asyn
 @pytest.mark.parametrize(
     ("changed", "message"),
     [
-        pytest.param({}, None, id="an older agent"),
         pytest.param({"started_with": 3, "commit_wait_s": 9.9}, None, id="busy"),
         pytest.param({"started_with": 1, "replicas": []}, None, id="a single instance"),
         pytest.param({"started_with": 3, "replicas": [], "confirming": 2}, None, id="answers late"),
@@ -103,39 +109,17 @@ def test_commits_that_hang(changed, message):
 )
 @pytest.mark.parametrize("through", ["primary", "pgpool", "pgbouncer"])
 def test_a_warning_comes_before_a_limit_is_reached(through, verdict, is_warned):
-    found = limit_warnings([pool(serving={through: verdict})])
+    found = limit_warnings([PoolerStatus.parse(pool(serving={through: verdict}))])
     assert ["49 of 60 connections in use" in one for one in found] == [True] * is_warned
 
 
 def test_the_line_about_the_primarys_connections():
-    assert connections_line(NODES) is None
+    assert connections_line([*map(InstanceStatus.parse, NODES)]) is None
     primary = node(0, serving={"primary": {"used": 14, "limit": 257}})
-    assert connections_line([primary]) == "primary postgres-0: 14 of 257 connections in use"
-
-
-def seen(truth, **primary):
-    return {"truth": truth, "facts": {"nodes": [{"name": "postgres-0", "in_recovery": False} | primary]}}
-
-
-@pytest.mark.parametrize(
-    ("changed", "code", "message"),
-    [
-        ({}, 200, None),
-        (seen("postgres-0"), 200, None),
-        pytest.param(seen(None, in_recovery=None), 200, None, id="the primary answers late"),
-        (seen(None), 200, "admits no logins"),
-        (seen("postgres-0", is_open=False), 200, "admits no logins"),
-        ({"crowd": {"clients": 60, "places": 60}}, 200, "is full"),
-        ({}, 503, "does not answer"),
-    ],
-)
-def test_agents_of_older_releases_are_judged_by_what_they_report(changed, code, message):
-    with serving([Route("GET", "/pooled", lambda _: Answer(code, {}), "tok")]) as port:
-        ours = replace(settings(port, "tok"), pooled=Pooled(6432, 100, 10))
-        hosts = dict.fromkeys(("postgres-0", "pgpool-a"), "127.0.0.1")
-        primary, pooler = with_checks(ours, [node(0), pool(**changed)], hosts)
-    found = access_problems([primary], [pooler])
-    assert [message in one.message for one in found] == ([True] if message else [])
+    assert (
+        connections_line([InstanceStatus.parse(primary)])
+        == "primary postgres-0: 14 of 257 connections in use"
+    )
 
 
 def report(nodes):

@@ -11,6 +11,7 @@ from rich.console import Console
 from ha.base import image
 from ha.commands.image_age import image_lines, old_package_warnings
 from ha.commands.status import Report, render
+from ha.status.model import InstanceStatus
 
 BOTH = {"17": "17.12", "18": "18.7"}
 
@@ -28,7 +29,7 @@ def test_each_image_has_a_line_with_the_version_that_runs():
         {"name": "postgres-4", "error": "connection refused"},
         agent("pgpool-a", "2027-01-05", {}),
     ]
-    assert image_lines(agents) == [
+    assert image_lines([*map(InstanceStatus.parse, agents)]) == [
         "image of postgres-0, postgres-2: PostgreSQL 17.12, packages downloaded on 2027-01-05",
         "image of postgres-1: PostgreSQL 17.11, packages downloaded on 2026-12-01",
         "image of pgpool-a: packages downloaded on 2027-01-05",
@@ -45,8 +46,8 @@ def test_each_image_has_a_line_with_the_version_that_runs():
     ],
 )
 def test_the_warning_begins_after_90_days(today, expected):
-    agents = [agent("a", "2027-01-01"), agent("b", "2027-02-01"), {"name": "of an older release"}]
-    found = old_package_warnings(agents, date.fromisoformat(today))
+    agents = [agent("a", "2027-01-01"), agent("b", "2027-02-01"), {"name": "outside an image"}]
+    found = old_package_warnings([*map(InstanceStatus.parse, agents)], date.fromisoformat(today))
     assert [one.partition(", and may")[0] for one in found] == expected
 
 

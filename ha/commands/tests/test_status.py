@@ -30,6 +30,7 @@ def node(number: int, **changed: Any) -> dict[str, Any]:
     return {
         "name": f"postgres-{number}",
         "role": "primary" if primary else "standby",
+        "state": "primary" if primary else "following",
         "timeline": 3,
         "lsn": "0/3000148",
         "streaming": not primary,
@@ -194,7 +195,7 @@ def test_a_standbys_row_includes_the_lag_that_its_primary_reports() -> None:
     full = pool(crowd={"clients": 50, "places": 50, "queued": 0})
     rows = [line for line in shown(NODES, [full]).splitlines() if "postgres-2" in line]
     assert [cell.strip() for cell in rows[0].strip("│").split("│")] == [
-        "postgres-2", "standby", "streaming", "3", "0/3000148", "16 B", "quorum", "postgres-0", "",
+        "postgres-2", "standby", "following, streaming", "3", "0/3000148", "16 B", "quorum", "postgres-0", "",
     ]  # fmt: skip
     assert rows[1].startswith("pooler pgpool-a: primary postgres-0; 50 of 50 clients; postgres-0 up")
 

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from ha.corruption.report import corruption_families, corruption_problems, corruption_warnings
+from ha.commands.status import Report, find_problems
+from ha.corruption.report import corruption_families
 from ha.corruption.scan import MB, pause_s
 from ha.corruption.scan_state import rest_s
 from ha.node.api import readiness
@@ -25,8 +26,9 @@ def test_the_results_survive_json_and_an_older_agent_sends_none():
 
 def test_the_messages_name_the_relation_and_the_primary_stays_ready():
     nodes = [CORRUPT.to_json(), HEALTHY.to_json(), {"name": "postgres-2", "error": "connection refused"}]
-    [problem], [warning] = corruption_problems(nodes), corruption_warnings(nodes)
-    assert problem == "instance postgres-0 has corrupt pages (checksum failures) in shop.public.orders"
+    [warning] = Report(tuple(nodes), (), ()).warnings
+    problem = "instance postgres-0 has corrupt pages (checksum failures) in shop.public.orders"
+    assert problem in find_problems(nodes, [])
     assert "postgres-0 had a checksum failure in database crm" in warning
     assert readiness(CORRUPT).status == 200
 

@@ -13,6 +13,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from ha.status.model import FULL_BYTES
+
 __all__ = [
     "DiskSpace",
     "Reserve",
@@ -22,8 +24,6 @@ __all__ = [
 ]
 
 MB = 1 << 20
-FULL_BYTES = 64 * MB
-"""Four WAL segments. If PostgreSQL exits with less free space, a full disk is assumed to be the cause."""
 PROMOTION_BYTES = 20 * MB
 """The free space that a promotion needs for a new WAL segment and a few small files."""
 SHORT_BYTES = (128 * MB, 2048 * MB)

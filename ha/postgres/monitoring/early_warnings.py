@@ -24,6 +24,8 @@ LOGINS = 2
 AGAIN_S = 60.0
 """The least time between two logins to one database."""
 WRAPAROUND = 1 << 31
+STOP_AGE = WRAPAROUND - 1 - 3_000_000
+"""PostgreSQL assigns no more IDs from this age on."""
 PREPARED_S = 900
 """A transaction manager finishes a prepared transaction within seconds, or within minutes after its own restart."""
 NAMED = 3
@@ -151,8 +153,8 @@ class EarlyWarnings:
         if (shared := self._shared) is None:
             return []
         messages = [
-            f"the {COUNTERS[one.counter]} age of the database {one.database!r} is {one.age:,}, and writes stop near "
-            f"{WRAPAROUND:,}: find what holds back VACUUM (runbook WraparoundApproaching)"
+            f"the {COUNTERS[one.counter]} age of the database {one.database!r} is {one.age:,}, and writes stop at "
+            f"{STOP_AGE:,}: find what holds back VACUUM (runbook WraparoundApproaching)"
             for one in shared.ages
             if one.age > one.threshold
         ]

@@ -8,7 +8,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from enum import StrEnum
 
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
@@ -19,10 +18,10 @@ from ha.net.http import PREFIX
 from ha.postgres.sessions.platform_sessions import AGENT, HOME, SUPERUSER_PARAMETERS, options
 from ha.postgres.sessions.refusals import reason
 from ha.postgres.sessions.sql import FULL, QueryFailed, ask
+from ha.status.model import ANSWER_S, Cause
 
 __all__ = [
     "ANSWER_S",
-    "COMMIT_LIMIT_S",
     "LOGIN_S",
     "SCRAPE_S",
     "Cause",
@@ -33,10 +32,6 @@ __all__ = [
     "serving_family",
 ]
 
-ANSWER_S = 5.0
-"""A new client that has no answer to its first query after this time counts as locked out."""
-COMMIT_LIMIT_S = 10.0
-"""Commits that wait for this long count as hanging."""
 SCRAPE_S = 1.0
 """How long a scrape waits for a check. After that it reports the previous result."""
 LOGIN_S = 30.0
@@ -47,25 +42,19 @@ USAGE = """
 SELECT (SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend') - 1,
        current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
            - coalesce(current_setting('reserved_connections', true)::int, 0),
-       (SELECT source FROM pg_settings WHERE name = 'default_transaction_read_only' AND setting = 'on')
+       (SELECT source FROM pg_settings WHERE name = 'default_transaction_read_only' AND setting = 'on'),
+       CASE WHEN (SELECT max(age(datfrozenxid)) FROM pg_database) > 2000000000 THEN pg_current_xact_id() END
 """
-"""The other sessions, the number at which ordinary roles are refused, and where a read-only default comes from."""
+"""The other sessions, the number at which ordinary roles are refused, and where a read-only default comes from.
+
+Near a wraparound, it also requests a transaction ID, as every write does. Always doing so would make an idle cluster
+commit, and so archive WAL.
+"""
+NO_TRANSACTION_ID = "to avoid wraparound data loss"
 READ_ONLY_BY = {"configuration file": "postgres.parameters or ALTER SYSTEM", "global": "ALTER ROLE ALL"}
 """The sources that affect all clients. A single read-only database or role is its owner's choice."""
 ANY_ROLE = "kube_flask.any_role"
 """A role that does not exist, and therefore meets the pg_hba.conf rules for users' roles."""
-
-
-class Cause(StrEnum):
-    """Why a new client is not served. The values are sent to `ha status` of other releases."""
-
-    HANGS = "hangs"
-    REFUSED = "refused"
-    FULL = "full"
-    READ_ONLY = "read_only"
-    CLOSED = "closed"
-    DOWN = "down"
-    NO_SERVER_CONNECTION = "no_server_connection"
 
 
 @dataclass(frozen=True)
@@ -117,12 +106,14 @@ class PrimaryCheck:
         pinned = {k: v for k, v in SUPERUSER_PARAMETERS.items() if k != "default_transaction_read_only"}
         login = {"user": AGENT, "dbname": HOME, "application_name": "ha-status", "options": options(pinned)}
         try:
-            used, self._limit, source = ask(
+            used, self._limit, source, _ = ask(
                 USAGE, within_s=LOGIN_S, host=str(self._settings.run), port=self._settings.port, **login
             )
         except QueryFailed as error:
             if FULL.search(str(error)):
                 return Verdict(Cause.FULL, "", self._limit, self._limit)
+            if NO_TRANSACTION_ID in str(error):
+                return Verdict(Cause.WRAPAROUND)
             return failed_login(error)
         if used >= self._limit:
             return Verdict(Cause.FULL, "", used, self._limit)

@@ -25,6 +25,7 @@ from ha.quorum.record import (
 from ha.quorum.record import Position as VotePosition
 from ha.quorum.timeline import lacks_initial_data, position
 from ha.quorum.vote import Peer
+from ha.status.model import CLOSED
 
 __all__ = [
     "CLOSED",
@@ -51,10 +52,6 @@ __all__ = [
 ]
 
 log = logging.getLogger("ha.node")
-CLOSED = "PostgreSQL lets nobody in until it has replayed the end of a transaction with many savepoints"
-"""The status note of a standby that refuses sessions, but can still acknowledge commits, vote and be promoted.
-Do not reword it: `ha status` searches for this text in the notes of agents that may run another release.
-"""
 QUICK_LOGIN_S = 2.0
 """A standby whose logins take longer is the last choice for a promotion, and for new readers."""
 HUNG_LOGIN_S = 10.0
