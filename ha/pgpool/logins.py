@@ -28,7 +28,6 @@ from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.databases.scram import ITERATIONS, challenge, verifier_of
 from ha.net import tls
 from ha.pgpool.config import check
-from ha.pgpool.pgbouncer_process import uses_lookup_role
 from ha.pgpool.servers import as_pool_agent
 from ha.postgres.sessions.platform_sessions import HOME, REFUSED_AFTER_AUTHENTICATION
 from ha.postgres.sessions.sql import QueryFailed, ask
@@ -153,8 +152,6 @@ class Logins:
             return
         self._spare_at = time.monotonic() + SPARE_EVERY_S
 
-        user = LOOKUP_ROLES["monitor"] if uses_lookup_role(self._file.parent) else "monitor"
-
         def occupy(_: int) -> None:
             with contextlib.suppress(QueryFailed):
                 ask(
@@ -163,7 +160,7 @@ class Logins:
                     host="127.0.0.1",
                     port=pooled.port,
                     dbname=HOME,
-                    user=user,
+                    user=LOOKUP_ROLES["monitor"],
                     password=self._settings.secrets.monitor_password,
                 )
 

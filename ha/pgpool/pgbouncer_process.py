@@ -31,7 +31,6 @@ from ha.net.certificate_reload import files, paths
 from ha.pgpool.config import own_passwords
 from ha.pgpool.connection_budget import LOOKUPS, budget
 from ha.pgpool.keepalive import pgbouncer_keepalive
-from ha.pgpool.lookup_role import LookupRole
 from ha.pgpool.pgbouncer_limits import CONSOLE, Limiter
 from ha.pgpool.pgbouncer_pipeline import ENVIRONMENT, PKT_BUF, SBUF_LOOPCNT, after_other_sockets, pipeline
 from ha.pgpool.pgbouncer_settings import connect_query, login_options, tracked_parameters
@@ -46,7 +45,6 @@ __all__ = [
     "Redirects",
     "auth_file",
     "peer_id",
-    "uses_lookup_role",
 ]
 
 log = logging.getLogger("ha.pooled")
@@ -94,14 +92,6 @@ def peer_id(address: str) -> int:
 def _own_logins(secrets: Secrets) -> dict[str, str]:
     own = own_passwords(secrets)
     return own | {LOOKUP_ROLES[user]: password for user, password in own.items()}
-
-
-def uses_lookup_role(run: Path) -> bool:
-    """Return whether PgBouncer's configuration in `run` looks up passwords as the lookup role."""
-    try:
-        return f"auth_user={LOOKUP_ROLES['monitor']}" in (run / INI).read_text(encoding="utf-8")
-    except FileNotFoundError:
-        return False
 
 
 def auth_file(secrets: Secrets, moving: Mapping[str, str] | None = None) -> str:
@@ -163,7 +153,7 @@ class Pgbouncer(Child):
         """Chosen at each start, because a reload cannot change the parameters that PgBouncer tracks."""
         self._restarts, self._crashes = Restarts(), Crashes()
         self._max_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-        self._lookup_role, self._lookups = LookupRole(settings), LOOKUPS
+        self._lookups = LOOKUPS
         self.limiter = Limiter(
             self.execute, budget(settings, pooled.sessions, settings.postgres.max_connections, 2)
         )
@@ -175,7 +165,6 @@ class Pgbouncer(Child):
             log.log(self._crashes.level(now), "PgBouncer exited unexpectedly (%s)", self.forget())
         if now < self._restarts.not_before:
             return
-        self._lookup_role.test(address)
         self.limiter.forget()
         self._login_options = login_options(has_module=not self.needs_reset and self._settings.move is None)
         self._loaded = self._file_inputs(address, peers)
@@ -198,10 +187,15 @@ class Pgbouncer(Child):
         return any((stat := process(pid)) and stat[1] == "R" for pid in self.pids)
 
     @property
+    def _lookup_role(self) -> str:
+        """PgBouncer's auth_user: the lookup role, or its twin during a password rotation."""
+        return LOOKUP_ROLES[twin_logins.user(self._settings.secrets, "monitor")]
+
+    @property
     def lookup_login(self) -> tuple[int, dict[str, str]]:
         """PgBouncer's port, and libpq's `user` and `password` for the role with which it looks up passwords."""
         login = twin_logins.login(self._settings.secrets, "monitor")
-        return self._pooled.port, login | {"user": self._lookup_role.name}
+        return self._pooled.port, login | {"user": self._lookup_role}
 
     @property
     def client_limit(self) -> int:
@@ -210,9 +204,6 @@ class Pgbouncer(Child):
 
     def set_upstream(self, address: str, peers: Sequence[str]) -> None:
         """Send new server connections to this address, and reload the password and certificate if they changed."""
-        if not self._may_refuse:
-            # After a primary failure the test waits for the next call, so that it does not prolong the failover.
-            self._lookup_role.test(address)
         if self._is_shrunk:
             self._restore_pool_size()
         wanted = self._file_inputs(address, peers)
@@ -240,7 +231,7 @@ class Pgbouncer(Child):
             address,
             peers,
             own_passwords(secrets),
-            self._lookup_role.name,
+            self._lookup_role,
             files(self._run),
             self.redirects,
             self.needs_reset,
@@ -257,7 +248,7 @@ class Pgbouncer(Child):
             run=self._run,
             home=HOME,
             monitor=twin_logins.user(settings.secrets, "monitor"),
-            auth_user=self._lookup_role.name,
+            auth_user=self._lookup_role,
             own_users=list(_own_logins(settings.secrets)),
             lookups=self._lookups,
             pool_size=self.limiter.pool_size,

@@ -199,15 +199,14 @@ def test_a_name_that_is_not_utf8_does_not_break_the_console(pooler):
         assert "\udcff" in {row["database"] for row in pooler.execute("SHOW POOLS")}
 
 
-def test_a_primary_without_the_lookup_role_is_served_and_the_role_is_adopted_later(server, monkeypatch):
+def test_clients_of_old_data_log_in_as_soon_as_the_primary_has_created_the_lookup_role(server, monkeypatch):
     with closing(server.connect("repmgr")) as home:
-        rows(home, f'DROP OWNED BY "{LOOKUP}"; DROP ROLE "{LOOKUP}"')
-        with pooler_for(server, monkeypatch) as pooler, saturated(pooler, [("shop", "postgres")], 25):
-            becomes(server, lambda held: held.get("shop") == 20 and held.get("monitor") in (1, 2))
+        rows(home, f'DROP FUNCTION kube_flask.pool_lookup; DROP OWNED BY "{LOOKUP}"; DROP ROLE "{LOOKUP}"')
+        with pooler_for(server, monkeypatch) as pooler:
+            with pytest.raises(psycopg2.OperationalError):
+                pooler.run("shop", "postgres")
             keep(home)
-            pooler._lookup_role._retry_at = 0
-            pooler.set_upstream(HERE, [])
-            assert pooler.run("shop_2", "postgres") == [(1,)]
+            assert pooler.run("shop", "postgres") == [(1,)]
             assert LOOKUP in {row["user"] for row in pooler.execute("SHOW SERVERS")}
 
 
