@@ -42,8 +42,8 @@ def line(nodes: Iterable[Mapping[str, Any]], now: float) -> str | None:
     status = backup_status(nodes)
     if status is None:
         return None
-    # A new primary has no window until it has read the repository. The status of an older agent lacks this key.
-    if status["last"] is None and not status["running"] and status.get("window", {}) is None:
+    # A new primary has no window until it has read the repository.
+    if status["last"] is None and not status["running"] and status["window"] is None:
         return "backups: unknown, because the primary has not read the repository yet"
     if status["last"] is None:
         return f"backups: {'the first one is being made' if status['running'] else 'none yet'}"
@@ -83,8 +83,7 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
         )
     if status["error"]:
         messages.append(f"backups: {status['error']}")
-    # The status of an older agent lacks this key.
-    if skipped := status.get("left_behind"):
+    if skipped := status["left_behind"]:
         messages.append(
             f"this cluster lacks the data in the backups of {', '.join(skipped)}: "
             f"if that is a mistake, run `ha restore --at latest --lineage {skipped[-1]}`{when}"
@@ -122,13 +121,13 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
 
 
 def _retention_warnings(status: BackupStatus, now: float) -> Iterator[str]:
-    """Yield the warnings about the backup volume and the recovery window. An older agent reports neither."""
-    if (space := status.get("space")) and space["free"] < LOW_SPACE * space["size"]:
+    """Yield the warnings about the backup volume and the recovery window."""
+    if (space := status["space"]) and space["free"] < LOW_SPACE * space["size"]:
         yield (
             f"the backup volume has {space['free'] / GB:.1f} GB of {space['size'] / GB:.1f} GB left: "
             "enlarge it, or lower backup.keep_d (runbook BackupVolumeAlmostFull)"
         )
-    if (window := status.get("window")) and window["short"]:
+    if (window := status["window"]) and window["short"]:
         covered = (
             "no time up to now" if window["from"] is None else f"only the last {age(now - window['from'])}"
         )

@@ -91,10 +91,7 @@ class Secrets:
             return ""
 
     def known(self, name: str) -> tuple[str, ...]:
-        """Return a field's present value, then its earlier values since this process started, newest first.
-
-        The last entry is the present value without surrounding blanks, which is how release 0.1.0 reads it.
-        """
+        """Return a field's present value, then its earlier values since this process started, newest first."""
         if name in TOKENS:
             # Reread the file here, because the other agents may no longer accept the old token. The pooler pods' agents
             # and the `ha` commands never call `renew` themselves.
@@ -106,7 +103,7 @@ class Secrets:
         every = (present, *self._former.get(name, ()))
         if name in TOKENS and len(every) > 1:
             every = _back_to_settled(every)
-        return tuple(dict.fromkeys(one for one in (*every, present.strip()) if one))
+        return tuple(dict.fromkeys(one for one in every if one))
 
     def require(self, *names: str) -> None:
         """Raise SettingsError naming the first of these secrets that is empty."""

@@ -24,7 +24,7 @@ class Pace:
 
     def __init__(self) -> None:
         self._alert_until = time.monotonic() + ALERT_S
-        self._changed = threading.Condition()
+        self._lock = threading.Lock()
         self._sleepers: list[threading.Event] = []
         self.failover_until = 0.0
         """While writes wait for a new primary: the monotonic time until which housekeeping leaves the CPU to it."""
@@ -40,17 +40,11 @@ class Pace:
 
     def alert(self) -> None:
         """Record an event or a continuing problem, which makes polls frequent."""
-        with self._changed:
+        with self._lock:
             was_calm, self._alert_until = self.is_calm, time.monotonic() + ALERT_S
-            self._changed.notify_all()
         for sleeper in self._sleepers if was_calm else ():
             sleeper.set()
 
     def pause_s(self, alert_s: float, calm_s: float = CALM_PERIOD_S) -> float:
         """Return a task's next pause: `alert_s` after a recent event, and at least `calm_s` while the agent is calm."""
         return max(alert_s, calm_s) if self.is_calm else alert_s
-
-    def hold(self) -> None:
-        """Hold an older agent's long poll for CALM_PERIOD_S seconds, but only for as long as this agent is calm."""
-        with self._changed:
-            self._changed.wait_for(lambda: not self.is_calm, CALM_PERIOD_S)

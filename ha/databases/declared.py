@@ -180,7 +180,7 @@ def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role
 
 
 TODO = Declared({"todo": Database("todo")}, {"todo": Role(databases=("todo",))}, {})
-"""The default for a ConfigMap of a release that had no settings for databases."""
+"""What is declared until a ConfigMap with databases.json has been read."""
 
 
 @lru_cache(maxsize=2)

@@ -154,9 +154,6 @@ def why_not_join(now: Snapshot) -> str | None:
         return (
             f"the settings do not include {me.name}: set postgres.nodes or postgres.readers, and apply them"
         )
-    # Older agents take the number of instances from their settings, and do not report it.
-    if members != len(now.settings.members) and any(a and not a.started_with for a in now.known.values()):
-        return f"an older agent runs; set postgres.nodes back to {members} until the upgrade is complete"
     return None
 
 
@@ -214,7 +211,7 @@ def _commits_need_me(now: Snapshot, primary: NodeStatus) -> bool:
     leaving = {now.me.name, *(one.name for one in earlier if one.streaming and one.damage)}
     # A standby that is still catching up is not among those that acknowledge.
     leaving -= {replica.name for replica in primary.replicas if replica.state == "catchup"}
-    return primary.confirming - len(leaving) < standbys_needed(primary, now.quorum.sync_standbys)
+    return primary.confirming - len(leaving) < standbys_needed(primary)
 
 
 def has_more_wal(other: NodeStatus | None, me: NodeStatus) -> bool:
@@ -492,7 +489,7 @@ def may_restart_for_logins(now: Snapshot) -> bool:
     streaming = {replica.name for replica in primary.replicas if replica.state == "streaming"}
     healthy = sum(name in streaming and not one.has_slow_logins for name, one in now.voters.items() if one)
     acknowledging = primary.confirming - (now.me.name in streaming)
-    return min(healthy, acknowledging) >= standbys_needed(primary, now.quorum.sync_standbys)
+    return min(healthy, acknowledging) >= standbys_needed(primary)
 
 
 @timed

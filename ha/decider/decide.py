@@ -123,7 +123,7 @@ def exit_when_terminating(now: Snapshot) -> Action | None:
     if now.quorum.members == 1 or (not now.is_primary and Cause.TERMINATION not in now.attempts):
         return Step.EXIT
     successor = primary_of(now.known)
-    is_served = successor is not None and is_confirmed(successor, now.settings.sync_standbys)
+    is_served = successor is not None and is_confirmed(successor)
     is_late = now.held_s(when.has_finished_switchover) >= timeouts.SERVED_WITHIN_S
     return Step.EXIT if when.has_finished_switchover(now) and (is_served or is_late) else None
 

@@ -20,9 +20,9 @@ from ha.failover.election_timing import PrimaryState
 from ha.failover.instance import Instance
 from ha.postgres.data_directory import LocalData
 from ha.postgres.monitoring.disk_activity import waits_for_disk
-from ha.postgres.monitoring.status import NodeStatus, primary_of
+from ha.postgres.monitoring.status import primary_of
 from ha.postgres.monitoring.status_from_files import awaited_segment
-from ha.postgres.replication import awaits_wal, connect_to, members_listed, receivers, startup_process
+from ha.postgres.replication import awaits_wal, connect_to, receivers, startup_process
 from ha.postgres.wal.wal_end import segment_of, segments
 from ha.quorum.record import NEVER, Record
 from ha.site.site import Site
@@ -84,11 +84,7 @@ class Observer:
         primary = primary_of(instance.peers.voter_statuses())
         if primary is None or isinstance(instance.voter.record, Record):
             return 0
-        try:
-            return primary.started_with or listed_members(instance.wanted(), primary)
-        except psycopg2.Error as error:
-            log.warning("could not query %s: %s", primary.name, str(error).strip())
-            return 0
+        return primary.started_with
 
     def _oldest_segment(self) -> int | None:
         """Return the primary's oldest WAL segment, once no WAL has arrived for a while and if the primary answers."""
@@ -156,12 +152,6 @@ class Observer:
         )
         self._before = now = with_durations(now, before)
         return now
-
-
-def listed_members(settings: Settings, primary: NodeStatus) -> int:
-    """Return the number of voting instances of a primary whose agent is too old to report it. Raises psycopg2.Error."""
-    with closing(connect_to(settings, settings.member(primary.name))) as session:
-        return members_listed(session)
 
 
 def oldest_segment(settings: Settings, primary: Member) -> int | None:

@@ -37,7 +37,7 @@ def next_acknowledged(
         or not me.has_complete_data
     ):
         return known
-    history, needed = _history(primary.vote_record), standbys_needed(primary, sync_standbys=0)
+    history, needed = _history(primary.vote_record), standbys_needed(primary)
     if not history or not needed:
         return known
     term = history[-1]

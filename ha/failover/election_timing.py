@@ -96,14 +96,11 @@ class PrimaryObservation:
 
 
 def progressing_standbys(primary: NodeStatus) -> int:
-    """Return the number of standbys to which a primary's replication makes progress.
-
-    An agent of an older release reports only `confirming`, the number of standbys that acknowledge commits.
-    """
+    """Return the number of standbys to which a primary's replication makes progress."""
     return max(primary.confirming, primary.advancing)
 
 
-def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: int) -> PrimaryState:
+def state_of(answer: NodeStatus | Gone | None, followed: Epoch) -> PrimaryState:
     """Classify one response of the followed primary's agent. None means no response."""
     if answer is None:
         return PrimaryState.SILENT
@@ -113,7 +110,7 @@ def state_of(answer: NodeStatus | Gone | None, followed: Epoch, sync_standbys: i
         return PrimaryState.SWITCHOVER
     if answer.role != "primary" or answer.primary_in_epoch != followed:
         return PrimaryState.DOWN
-    needed = standbys_needed(answer, sync_standbys)
+    needed = standbys_needed(answer)
     return PrimaryState.HEALTHY if progressing_standbys(answer) >= needed else PrimaryState.NO_PROGRESS
 
 

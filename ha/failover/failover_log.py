@@ -107,10 +107,7 @@ class Failovers:
         self._merge([Failover(int(epoch), self._settings.me, round(time.time(), 3), took)])
 
     def fetch(self, peers: Iterable[Member]) -> None:
-        """Fetch the peers' failovers.
-
-        Errors are ignored: an older agent lacks the route, and an unreachable one is queried again next time.
-        """
+        """Fetch the peers' failovers. Errors are ignored: an unreachable peer is queried again next time."""
         for peer in peers:
             try:
                 if peer not in self._pollers:

@@ -28,12 +28,10 @@ class Watcher:
 
     def __init__(
         self,
-        sync_standbys: int,
         followed_primary: Callable[[], tuple[Member, Epoch] | None],
         receives: Callable[[], bool],
         notice: Callable[[], None],
     ) -> None:
-        self._sync_standbys = sync_standbys
         self._followed = followed_primary
         self._receives = receives
         self._notice = notice
@@ -67,7 +65,7 @@ class Watcher:
         followed = self._followed()
         if followed is None or followed[0] != member:
             return
-        state = state_of(answer, followed[1], self._sync_standbys)
+        state = state_of(answer, followed[1])
         now, is_healthy = time.monotonic(), state is PrimaryState.HEALTHY
         if self._state is PrimaryState.HEALTHY:
             # The primary was healthy until just before this status, however old its last heartbeat is. All standbys

@@ -36,7 +36,6 @@ from ha.failover.status_feed import StatusFeed
 from ha.failover.switchover import Switchover
 from ha.net.kubernetes import KubernetesApi
 from ha.net.reachability import Reachability
-from ha.pods.rollout_order import reported_limits
 from ha.postgres.config.additions import Additions
 from ha.postgres.config.derived_parameters import DerivedParameters
 from ha.postgres.data_directory import Volume
@@ -92,9 +91,7 @@ class Instance:
         self.failovers = Failovers(settings)
         self.decisions = Decisions()
         self.phases = Phases(self.failovers.won)
-        self.watcher = Watcher(
-            settings.sync_standbys, self._followed, self._receives, self._on_primary_unhealthy
-        )
+        self.watcher = Watcher(self._followed, self._receives, self._on_primary_unhealthy)
         self.control = control(
             settings,
             self.voter,
@@ -210,7 +207,8 @@ class Instance:
             advancing=self.control.prober.advancing(),
             handing_over=voter.handing_over,
             progressing_epoch=self.watcher.progressing_epoch,
-            limits=reported_limits(self.control.admission.limits, self.peers.all_statuses()),
+            # Without the last 0, an agent of 0.16.0 takes this one for a release up to 0.13, and misreports its limits.
+            limits=(*self.control.admission.limits, 0),
             archived=archived.name if archived else "",
             started_with=len(voter.started_with.members),
             resizing_to=self.scaling.announced,

@@ -31,7 +31,7 @@ def why_foreign(member: Member, me: NodeStatus, primary: NodeStatus) -> str | No
     mine, theirs = me.vote_record, primary.vote_record
     if not isinstance(mine, Record) or not isinstance(theirs, Record) or primary.primary_in_epoch is None:
         return None
-    if not 0 < primary.started_with <= member.ordinal or not is_confirmed(primary):
+    if member.ordinal < primary.started_with or not is_confirmed(primary):
         return None
     # A major upgrade changes the system identifier. The instance then links its files or is cloned.
     is_outdated = 0 < me.major < primary.major

@@ -1,7 +1,7 @@
 """Communicate with the other instances' agents: receive their status, and send them requests.
 
-Each peer has a link (ha/net/link.py) and a thread of its own, so that an unresponsive one delays no other. An agent up
-to release 0.14 offers no link, and is polled. A status of None means no response.
+Each peer has a link (ha/net/link.py) and a thread of its own, so that an unresponsive one delays no other. A status
+of None means no response.
 """
 
 from __future__ import annotations
@@ -161,8 +161,7 @@ class Peers:
         try:
             raw, link = session.subscribe("status")
             self._store(peer, NodeStatus.from_json(raw), at)
-            if link:
-                self._receive(peer, link)
+            self._receive(peer, link)
         except (OSError, ValueError) as error:
             log.debug("%s: %s", peer.name, error)
             # Another pod may have taken over this IP address, and an open connection would keep reaching that pod.

@@ -264,7 +264,7 @@ class Resync:
         answers = self._peers.voter_statuses()
         primary = answers.get(plan.primary)
         leads = primary is not None and primary.primary_in_epoch == plan.epoch
-        confirmed = leads and primary is not None and is_confirmed(primary, self._voter.quorum.sync_standbys)
+        confirmed = leads and primary is not None and is_confirmed(primary)
         return why_abandon(
             self._voter.record,
             plan.epoch,

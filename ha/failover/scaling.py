@@ -55,10 +55,6 @@ def plan(now: Settings, wanted: Settings, me: NodeStatus, answers: Answers) -> P
         return Plan(why_not_one(len(now.members)))
     if len(now.members) == 1:
         wanted = wanted.resized(MIN_CLUSTER_SIZE)
-    for peer in now.peers:
-        if (status := answers.get(peer.name)) and not status.started_with:
-            back = f"set postgres.nodes back to {len(now.members)} until the upgrade is complete"
-            return Plan(f"{peer.name} runs the agent of an earlier release; {back}")
     lags = {replica.name: replica.lag_bytes for replica in me.replicas if replica.state == "streaming"}
     streaming = {name: status for name in lags if (status := answers.get(name)) and status.streaming}
     staying = [peer.name for peer in now.peers if peer in wanted.members and peer.name in streaming]
@@ -106,12 +102,12 @@ def _wait_for_newcomer(newcomer: Member, me: NodeStatus, answers: Answers, succe
 def is_restart_due(settings: Settings, me: NodeStatus, answers: Answers) -> bool:
     """Return whether this standby is next to restart with the primary's current or announced number of instances."""
     primary = primary_of(answers)
-    if primary is None or not primary.started_with or primary.confirming <= standbys_needed(primary):
+    if primary is None or primary.confirming <= standbys_needed(primary):
         return False
     number = primary.resizing_to or primary.started_with
     statuses = {**answers, me.name: me}
     standbys = [statuses.get(member.name) for member in settings.resized(number).members]
-    outdated = [one for one in standbys if one and one.streaming and one.started_with not in (0, number)]
+    outdated = [one for one in standbys if one and one.streaming and one.started_with != number]
     return outdated[:1] == [me]
 
 

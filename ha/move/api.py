@@ -7,20 +7,18 @@ from typing import Any
 
 from ha.base.credentials import Accepted, decoded
 from ha.base.periodic import PeriodicTask
-from ha.base.settings import Settings
 from ha.failover.instance import Instance
 from ha.move.context import ERRORS, Context, Platform
 from ha.move.mover import Mover
 from ha.move.poolers import Poolers
 from ha.move.scope import MoveError, brief
-from ha.net.http import Answer, RequestError, Route, call
+from ha.net.http import Answer, Route
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.quorum.record import Record
 
-__all__ = ["earlier_agents", "start"]
+__all__ = ["start"]
 
 ACTIONS = ("restart", "switch", "reopen", "stop", "start", "compare")
-REQUEST_S = 3.0
 
 
 class SourcePassword:
@@ -38,16 +36,6 @@ class SourcePassword:
                 f"the Secret {self._secret} (move.secret) is missing, or has no key `{self._key}` (move.secret_key)"
             )
         return self._known
-
-
-def earlier_agents(settings: Settings) -> list[str]:
-    """Return the other voting instances that run release 0.15 or earlier. One that is down does not count."""
-    found = []
-    for peer in settings.peers:
-        with suppress(RequestError):
-            answer = call("GET", settings, peer.host, "move", REQUEST_S)
-            found += [peer.name] if answer.ok and "failed_reopen" not in answer.json() else []
-    return found
 
 
 def start(instance: Instance) -> list[Route]:
@@ -68,7 +56,6 @@ def start(instance: Instance) -> list[Route]:
         instance.databases.passwords,
         password,
         Poolers(settings),
-        lambda: earlier_agents(instance.settings),
     )
     mover = Mover(Context(settings, platform))
 

@@ -169,11 +169,6 @@ def _go_back(move: Context, state: State, action: str, *, copies: bool) -> str:
         return "the source is open already, and the data here stays"
     if state.phase != "switched" and not states.is_restored(state, move.memory.lineage):
         return "the source is being reopened"
-    if earlier := move.platform.earlier_agents():
-        raise MoveError(
-            f"{earlier[0]} runs an earlier release, which as primary would open the source without the later writes;"
-            " wait until the upgrade has finished"
-        )
     with Scope(STEP_S) as scope:
         _end_comparison(move, scope, state, copies=copies)
         run_step(move, scope)

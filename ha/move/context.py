@@ -46,8 +46,6 @@ class Platform:
     role_passwords: Callable[[], Mapping[str, str]]
     source_password: Callable[[], str]
     poolers: Poolers
-    earlier_agents: Callable[[], Sequence[str]]
-    """Returns the instances whose agents do not know `ha move reopen`."""
 
 
 @dataclass(frozen=True)

@@ -76,8 +76,6 @@ class Route:
 
     token: the required bearer token, or a function that checks the Authorization header. A route without a token, such
     as a probe, needs no authentication.
-    hold: delays the response to a long poll, which is a request with the header `Prefer: wait=SECONDS` (RFC 7240).
-    Agents up to release 0.14 send it.
     subscribed: after a request with the header `Prefer: link`, the connection becomes a link, inside this context.
     """
 
@@ -85,7 +83,6 @@ class Route:
     path: str
     call: Callable[[Any], Answer]
     token: str | Callable[[str], bool] | None = None
-    hold: Callable[[], None] | None = None
     subscribed: Callable[[Link], AbstractContextManager[None]] | None = None
 
     def accepts(self, authorization: str) -> bool:
@@ -173,8 +170,6 @@ class _Handler(BaseHTTPRequestHandler):
         except (ValueError, RecursionError):
             # RecursionError comes from deeply nested JSON.
             return Answer(400, "the body is not JSON")
-        if route.hold is not None and self.headers.get("Prefer", "").startswith("wait="):
-            route.hold()
         return route.call(body)
 
     def _is_unencrypted(self) -> bool:
@@ -253,7 +248,7 @@ class _Server(ThreadingHTTPServer):
         super().shutdown()
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        """Serve TLS and plain HTTP on one port, because probes and older agents connect without TLS."""
+        """Serve TLS and plain HTTP on one port, because probes and repmgrd's hooks connect without TLS."""
         request.settimeout(REQUEST_S)
         # A client that times out or fails the handshake has sent no request that could be answered.
         with suppress(TimeoutError, ssl.SSLError):
@@ -397,7 +392,6 @@ def call(
     """
     body = None if order is None else json.dumps(order).encode()
     for headers in _authorizations(settings, token or ("read_token" if order is None else "peer_token")):
-        # Use a new connection for each attempt: an older agent leaves the body of a rejected request unread.
         with closing(Connection(settings, host, timeout_s)) as connection:
             try:
                 connection.request(method, f"/{path}", body, headers | {"Content-Type": "application/json"})
@@ -431,11 +425,12 @@ class Poller:
         """Return the JSON at this path. Raises OSError, and ValueError if the response is not JSON with status 200."""
         return self._get(path, {})[0]
 
-    def subscribe(self, path: str) -> tuple[Any, Link | None]:
-        """Do what `get` does, and also return the connection as a link, unless the agent is too old for that."""
+    def subscribe(self, path: str) -> tuple[Any, Link]:
+        """Do what `get` does, and also return the connection as a link."""
         body, applied = self._get(path, {"Prefer": LINK})
         if applied != LINK:
-            return body, None
+            self.close()
+            raise ValueError(f"GET /{path}: the response offers no link")
         link, self._connection.sock = Link(self._connection.sock), None
         link.send(None)
         return body, link

@@ -78,21 +78,19 @@ def routes(
     return [
         Route("GET", "/livez", api.live),
         Route("GET", "/readyz", api.ready),
-        Route("GET", "/status", api.status, reads, instance.pace.hold, instance.feed.subscribed),
+        Route("GET", "/status", api.status, reads, instance.feed.subscribed),
         identity_route(instance.settings),
         Route(
             "GET",
             promotion_feed.PATH,
             lambda _: Answer(200, {}),
             reads,
-            None,
             instance.control.promotions.subscribed,
         ),
         Route("GET", "/serving", api.serving.answer, reads),
         Route("GET", "/failovers", api.failovers, reads),
         Route("GET", "/decisions", api.decisions, reads),
         Route("GET", "/metrics", api.metrics, reads),
-        Route("POST", "/wake", api.wake, reads),
         Route("POST", "/vote", api.vote, orders),
         Route("POST", "/stand", api.stand, orders),
         Route("POST", "/switchover", api.switchover, orders),
@@ -224,11 +222,6 @@ class Endpoints:
         answer = self._instance.vote_handler.vote(request)
         self._instance.wake.set()
         return Answer(200, answer_to_json(answer))
-
-    def wake(self, _: Any) -> Answer:
-        """Poll the other instances now. Agents up to release 0.14 call this after a promotion or a failure."""
-        self._instance.peers.poll_now()
-        return Answer(202, "polling")
 
     def stand(self, body: Any) -> Answer:
         """Start an election, because the primary has chosen this standby as the target of a switchover."""

@@ -1,4 +1,4 @@
-"""The pooler agent's HTTP routes: kubelet probes, status, metrics, wake-up, and PgBouncer's pause and RECONNECT.
+"""The pooler agent's HTTP routes: kubelet probes, status, metrics, and PgBouncer's pause and RECONNECT.
 
 A round is one pass of the agent's loop, which queries the PostgreSQL instances and corrects pgpool's routing.
 """
@@ -66,18 +66,12 @@ def routes(pool: Pool, token: str | Callable[[str], bool], recycler: Recycler | 
         """Log in at both ports, as a new client would."""
         return Answer(200, {name: asdict(one) for name, one in checks.verdicts(ANSWER_S).items() if one})
 
-    def wake(_: Any) -> Answer:
-        """Start a round at once, because an instance was promoted. Agents up to release 0.14 call this."""
-        pool.wake()
-        return Answer(202, "checking the instances")
-
     return [
         Route("GET", "/livez", live),
         Route("GET", "/readyz", ready),
         Route("GET", "/status", lambda _: Answer(200, pool.status()), token),
         Route("GET", "/serving", serving, token),
         Route("GET", "/metrics", lambda _: metrics_text(shown), token),
-        Route("POST", "/wake", wake, token),
         *(_pooled_routes(pool.pooled, token) if pool.pooled else ()),
         *([reconnect_route(recycler, token)] if recycler else ()),
     ]

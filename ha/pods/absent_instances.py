@@ -77,7 +77,6 @@ class AbsenceAnnotation:
         try:
             self._api.annotate(self._me, {AWAY: now})
         except ApiError as error:
-            # The pod's RBAC Role may still be that of an earlier release, which does not allow this patch.
             if self._refused != str(error):
                 log.warning(
                     "cannot annotate this pod, so a rollout may delete it while another instance is down: %s",

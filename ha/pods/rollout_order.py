@@ -23,7 +23,7 @@ from ha.base.settings import Member
 from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.monitoring.status import Answers, ConditionTimer, primary_of
 
-__all__ = ["LAST", "Pod", "Pods", "RolloutOrder", "Step", "next_step", "reported_limits"]
+__all__ = ["LAST", "Pod", "Pods", "RolloutOrder", "Step", "next_step"]
 
 log = logging.getLogger("ha.rollout")
 LAST = "kube-flask/replace-last"
@@ -75,20 +75,6 @@ def next_step(me: str, update: str, others: Sequence[Pod], *, is_steady: bool) -
     if down or not is_steady:
         return Step.HOLD
     return outdated[-1] if outdated else Step.RELEASE
-
-
-def reported_limits(limits: tuple[int, ...], answers: Answers) -> tuple[int, ...]:
-    """Return the limits for this instance's status, such that a primary of an older release switches over to it.
-
-    Up to 0.13, a primary ignores the order of a rollout, but prefers standbys with lower limits. So an updated standby
-    reports a limit of 0 to it, unless its limits are really higher. The appended 0, which those releases ignore, tells
-    the agents of later releases apart.
-    """
-    primary = primary_of(answers)
-    is_older = primary is not None and 0 < len(primary.limits) <= len(limits)
-    if primary and is_older and all(mine <= its for mine, its in zip(limits, primary.limits, strict=False)):
-        return (0,)
-    return (*limits, 0)
 
 
 class Pods(KubernetesApi):

@@ -117,11 +117,6 @@ def count(
     for ordinal, other in answers.items():
         if isinstance(other, Refused) and ordinal < max(numbers):
             return Verdict(False, f"ordinal {ordinal} refused: {other.why}", lost=True)
-    assert isinstance(record, Record)
-    if len(record.sizes) > 1:
-        # An agent of an older release does not record this epoch's cluster size, so it could not pass that size on to
-        # the next candidate. Ignore its vote.
-        answers = {o: a for o, a in answers.items() if not isinstance(a, Granted) or a.size == own.size}
     verdicts = [
         _count_under(quorum.resized(members), own, answers, forced)
         for members in (numbers if forced is None else (own.size or quorum.members,))

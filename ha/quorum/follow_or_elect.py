@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from ha.quorum.candidacy import EpochState, epoch_state
 from ha.quorum.record import NEVER, Epoch, Lost, Memory, Quorum, Record, Sizes, Term
 from ha.quorum.recovery import rebuilt_record
-from ha.quorum.sizes import largest, largest_known, merged, newest, proposed
+from ha.quorum.sizes import largest, largest_known, newest, proposed
 from ha.quorum.vote import Bound, Facts, Peer
 
 __all__ = [
@@ -203,14 +203,11 @@ def follow(record: Memory, epoch: Epoch, history: tuple[Term, ...] | None, sizes
 
     The record rules out all older primaries, and closes this instance's own open election. history: the primary's
     history if the local data is a prefix of it (Way.STREAM). Pass None if a rewind or clone must come first, and call
-    `adopt` afterwards. sizes: the primary's cluster sizes, which include all that still count (rule 18). An agent of an
-    older release sends none, and has never changed the size.
+    `adopt` afterwards. sizes: the primary's cluster sizes, which include all that still count (rule 18).
     """
     why = why_not_follow(record, epoch)
     if why is not None or isinstance(record, Lost):
         return why or ""
-    if not sizes and record.sizes:
-        sizes = merged(record.sizes, ((newest(record), epoch),))
     updated = replace(
         record.without_candidacy(),
         floor=epoch,

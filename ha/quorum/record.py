@@ -35,8 +35,8 @@ __all__ = [
 STRIDE = 15
 """The distance between two successive epochs of one instance.
 
-It is a multiple of 3 and 5, so an epoch modulo either cluster size gives the ordinal of the epoch's candidate. Agents
-of older releases space their epochs by the cluster size, and therefore compute the same ordinal.
+It is a multiple of 3 and 5, so an epoch modulo either cluster size gives the ordinal of the epoch's candidate. That
+also holds for the epochs in old records, which are spaced by the cluster size.
 """
 
 
@@ -122,7 +122,7 @@ def sizes_to_json(sizes: Sizes) -> dict[str, Any]:
 
 
 def sizes_from_json(raw: Mapping[str, Any]) -> Sizes:
-    """Parse the `sizes` key, which agents of older releases omit. Raises TypeError and ValueError."""
+    """Parse the `sizes` key, which old records and most refusals lack. Raises TypeError and ValueError."""
     pairs = dict(raw.get("sizes", {})).items()
     sizes = tuple(sorted((int(members), Epoch(_integer(epoch))) for members, epoch in pairs))
     if any(members not in (1, 3, 5) for members, _ in sizes):
@@ -239,8 +239,6 @@ class Lost:
 Memory = Record | Lost
 UNREAD = Lost("the agent has not read the vote record yet")
 """What an agent reports while it waits for its volume. Other agents compare this text."""
-FORMER_UNREAD = Lost("the agent has not read it yet")
-"""The same from an agent of an early release."""
 
 
 def memory_to_json(record: Memory) -> dict[str, Any]:
@@ -251,15 +249,14 @@ def memory_to_json(record: Memory) -> dict[str, Any]:
 def memory_from_json(raw: Any) -> Memory:
     """Parse the output of `memory_to_json`. Raises ValueError for anything else."""
     if isinstance(raw, dict) and "lost" in raw:
-        lost = Lost(str(raw["lost"]), raw.get("blank") is True)
-        return UNREAD if lost == FORMER_UNREAD else lost
+        return Lost(str(raw["lost"]), raw.get("blank") is True)
     return Record.from_json(raw)
 
 
 class Store:
     """Reads and writes `vote.json`. Writes are atomic and fsynced; a damaged file is reported as `Lost`.
 
-    The file's `seat` key holds the ordinal, plus N and k for agents of older releases, which do not read `sizes`.
+    The file's `seat` key holds the ordinal, N and k. Its N counts only for an old record, which has no `sizes`.
     """
 
     def __init__(self, path: Path, quorum: Quorum) -> None:
@@ -296,18 +293,8 @@ class Store:
 
     def write(self, record: Record) -> None:
         """Write the record and return once it is durable. After an OSError the caller must not act on it."""
-        body = json.dumps({"seat": vars(self._seat(record)), "record": record.to_json()})
+        body = json.dumps({"seat": vars(self._quorum), "record": record.to_json()})
         self._file.write(f"{body}\n{_checksum(body)}\n")
-
-    def _seat(self, record: Record) -> Quorum:
-        """Return the quorum to store in the `seat` key.
-
-        During a resize, elections need a quorum under two cluster sizes. The stored quorum then has 0 members, so that
-        an agent of an older release treats the record as lost. That agent would otherwise drop `sizes` with its next
-        write, and then hold elections under one size only.
-        """
-        numbers = [members for members, epoch in record.sizes if epoch >= record.floor]
-        return self._quorum.resized(0 if len(numbers) > 1 else next(iter(numbers), self._quorum.members))
 
     def _lost(self, why: str, *, blank: bool = False) -> Lost:
         return Lost(

@@ -1,7 +1,7 @@
 """Track the cluster size N, the number of voting instances (failover.md, rules 17 to 20).
 
 N belongs to an epoch and changes only through an election. A record's `sizes` map each N to the newest epoch that has
-it. A record without sizes comes from an agent of an older release, whose cluster has never been resized.
+it. An old record without sizes gets the only size that its cluster has had when it is read.
 """
 
 from __future__ import annotations

@@ -124,7 +124,7 @@ class Request:
     """A candidate's request for a vote.
 
     handoff: in a switchover, the epoch of the stopped primary that chose this candidate. sizes: the cluster sizes in
-    the candidate's record, including that of this epoch; agents of older releases send none.
+    the candidate's record, including that of this epoch.
     """
 
     epoch: Epoch
@@ -144,8 +144,8 @@ class Bound:
 class Granted:
     """A vote. The voter receives no WAL from an older primary while this election is open, so its position is fixed.
 
-    size: the cluster size that the voter recorded for this epoch; 0 from an agent of an older release. history: the
-    voter's, also the terms of which it has no WAL yet. An agent of release 0.16 sends none.
+    size: the cluster size that the voter recorded for this epoch. history: the voter's, also the terms of which it has
+    no WAL yet. An agent of release 0.16 sends none.
     """
 
     epoch: Epoch
@@ -198,7 +198,7 @@ def consider(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> 
     if not granted and (why := _why_no_election(quorum, facts, request)):
         return Refused(why, record.highest, taken=facts.primary or facts.voted_for is not None)
     sizes = _sizes_to_record(quorum, record, facts.lsn, request)
-    if not isinstance(sizes, tuple):
+    if isinstance(sizes, Refused):
         return sizes
     base = record if granted else record.without_candidacy()
     updated = replace(base, promise=epoch, holds=base.holds | {epoch}, sizes=sizes)
@@ -206,12 +206,8 @@ def consider(quorum: Quorum, record: Memory, facts: Facts, request: Request) -> 
     return Bound(updated, (*stop, Act.DETACH))
 
 
-def _sizes_to_record(quorum: Quorum, record: Record, lsn: int, request: Request) -> Sizes | Refused | Silent:
-    """Return the cluster sizes to store with this vote (rule 18), or the answer if they rule the vote out."""
-    if not request.sizes:
-        if len(record.sizes) > 1:
-            return Silent("the candidate's agent is too old to know that the cluster size has changed")
-        return tuple((members, request.epoch) for members, _ in record.sizes)
+def _sizes_to_record(quorum: Quorum, record: Record, lsn: int, request: Request) -> Sizes | Refused:
+    """Return the cluster sizes to store with this vote (rule 18), or the refusal if they rule the vote out."""
     # Refuse a candidate that a scale-down has removed. A vote for it would make elections need a quorum of the old,
     # larger cluster again, although the removed pods may be terminating.
     # Ordinals 1 and 2 may have missed the growth from one instance, and never remove each other.

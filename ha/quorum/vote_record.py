@@ -72,7 +72,7 @@ class Voter:
     def owner(self, epoch: Epoch) -> Member:
         """Return the candidate or primary of an epoch.
 
-        An epoch from an agent of an older release identifies its owner only modulo that epoch's own cluster size.
+        An epoch in an old record identifies its owner only modulo that epoch's own cluster size.
         """
         record = self.record
         members = next((members for members, at in sizes_of(record) if at == epoch), largest(record))

@@ -190,7 +190,12 @@ class Cluster:
         )
         record = Record(epoch, epoch, leading=epoch, history=self.history)
         self.leader = NodeStatus(
-            primary.folder.name, "primary", vote_record=record, primary_in_epoch=epoch, confirming=confirming
+            primary.folder.name,
+            "primary",
+            vote_record=record,
+            primary_in_epoch=epoch,
+            confirming=confirming,
+            started_with=3,
         )
 
     def vote(self, epoch: Epoch) -> Granted:

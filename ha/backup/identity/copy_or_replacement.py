@@ -196,16 +196,11 @@ def while_moved(me: Installation, written: float) -> Installation:
     return me._decided(Standing.COPY) if me.is_moved and written > me.since + CLOCKS_S else me
 
 
-def agreed(me: Installation, peers: Iterable[Installation], *, has_older_peer: bool = False) -> Installation:
-    """Return the identity on which the instances converge: the latest decision, and of equal ones the oldest ID.
-
-    has_older_peer: an agent of a release without identities has data, so this installation is no new one.
-    """
+def agreed(me: Installation, peers: Iterable[Installation]) -> Installation:
+    """Return the identity on which the instances converge: the latest decision, and of equal ones the oldest ID."""
     known = [me, *peers]
     # An instance that has missed both a reinstall and a rotation of the CA must not move its peers, who were here.
     stayed = {one.id for one in known if not one.is_moved}
     known = [one for one in known if not (one.is_moved and stayed - {one.id})]
     best = max(known, key=lambda one: (one.revision, -one.since, one.id, one.standing))
-    if has_older_peer and not best.revision and best.standing is Standing.UNDECIDED:
-        best = best._decided(Standing.ORIGINAL)
     return replace(best, place=me.place)

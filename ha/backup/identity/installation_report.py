@@ -19,7 +19,7 @@ DECIDE = "Set restore.purpose to replacement if that one is gone for good, or el
 
 
 def _of_primary(nodes: Iterable[AgentStatus]) -> Mapping[str, Any]:
-    """Return the identity in the primary's status, which is empty for an agent of an older release."""
+    """Return the identity in the primary's status, or nothing without a primary."""
     return next((node.get("installation") or {} for node in nodes if node.get("role") == "primary"), {})
 
 

@@ -161,11 +161,10 @@ class InstallationState:
         for status in statuses:
             with suppress(KeyError, TypeError, ValueError):
                 theirs.append(Installation.from_json(status.installation))
-        is_older = any(not one.installation and one.role in ("primary", "standby") for one in statuses)
         purpose = self._settings.restore_purpose
 
         def decide(me: Installation) -> Installation:
-            best = agreed(me, theirs, has_older_peer=is_older)
+            best = agreed(me, theirs)
             # Peers that have not restarted yet do not know a changed setting.
             return replace(best, standing=Standing(purpose)) if purpose else best
 

@@ -157,12 +157,6 @@ def test_a_deposed_site_starts_no_job_while_it_retires(agent):
     assert (deposed.server_parameters(), warned(deposed)) == (NO_JOBS, "")
 
 
-def test_an_emptied_instance_beside_older_agents_is_no_copy():
-    emptied = start(has_data=False, names_lineage=True)
-    assert agreed(emptied, [], has_older_peer=True).standing is ORIGINAL
-    assert agreed(emptied, []).is_inert
-
-
 def test_a_backup_names_its_owner():
     notes = dict(one.removeprefix("--annotation=").split("=") for one in annotation_options(SOURCE, ()))
     assert _owner(notes) == replace(SOURCE, since=0)

@@ -12,7 +12,6 @@ from ha.backup.wal_archiving.parallel_push import WINDOW, unbroken_end
 from ha.base.process import CommandFailed
 from ha.postgres.monitoring.status import NodeStatus
 from ha.postgres.wal.wal_names import SEGMENT_BYTES, Segment
-from ha.quorum.record import Epoch
 
 WAIT_S = 10
 STANDBYS = {
@@ -144,19 +143,6 @@ def test_a_former_primary_starts_no_further_upload(primary):
     primary.during = lambda number: setattr(primary.voter, "primary_in_epoch", None)
     primary.archive(41)
     assert max(primary.started) < 6 + WINDOW
-
-
-@pytest.mark.parametrize(
-    "other",
-    [NodeStatus("postgres-2", "standby"), replace(STANDBYS["postgres-2"], primary_in_epoch=Epoch(3)), None],
-    ids=["an earlier release", "a former primary", "never seen"],
-)
-def test_uploads_are_serial_unless_every_standby_would_fill_holes(primary, other):
-    primary.answers["postgres-2"] = other
-    primary.fail_over()
-    primary.archive(20)
-    assert len(primary.started) == 14
-    assert primary.was_serial
 
 
 def test_uploads_stay_parallel_while_a_known_standby_is_down(primary):

@@ -22,6 +22,9 @@ WELL: dict[str, Any] = {
         "damaged": [],
         "running": "",
         "error": "",
+        "left_behind": [],
+        "space": None,
+        "window": {"from": NOW - 9 * 86400, "short": False},
     },
     **{"last": NOW - 3 * 3600, "last_full": NOW - 2 * 86400, "first": NOW - 9 * 86400, "proven": NOW - 86400},
 }
@@ -110,7 +113,7 @@ def test_a_new_cluster_has_time_for_its_first_restore_test(lineage: str) -> None
 
 
 def test_advice_to_restore_names_the_instances_that_must_be_back_first(settings) -> None:
-    backup = dict.fromkeys(("error", "broken", "last", "proven")) | {
+    backup = dict.fromkeys(("error", "broken", "last", "proven", "space", "window")) | {
         "backlog": 0,
         "damaged": [],
         "left_behind": ["a"],

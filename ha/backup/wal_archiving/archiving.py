@@ -144,8 +144,6 @@ class Archiving:
         """The position at which this instance's last term as primary ended."""
         self._is_flowing = False
         """Whether the last upload succeeded. The first one of an archive, and after a gap or a failure, runs alone."""
-        self._fills_holes: dict[str, bool] = {}
-        """For each standby, whether its agent would fill the holes that interrupted parallel uploads leave."""
         self._named = 0
         """The last timeline whose history file is in the archive."""
         self.is_lost = False
@@ -290,13 +288,8 @@ class Archiving:
             self.keeper.forget()
 
     def _window(self) -> int:
-        """Return how many segments may be uploaded at once. Any voting instance may have to continue the archive."""
-        for name, answer in self._answers().items():
-            # An agent of an earlier release would not fill holes. It reports `archived` only while it is primary.
-            if answer and answer.primary_in_epoch is None:
-                self._fills_holes[name] = bool(answer.archived)
-        is_safe = all(self._fills_holes.get(peer.name) for peer in self._voter.peers)
-        return WINDOW if is_safe and self._is_flowing and not self.is_lost else 1
+        """Return how many segments may be uploaded at once."""
+        return WINDOW if self._is_flowing and not self.is_lost else 1
 
     def _poll(self) -> Poll:
         epoch, lsn, file, flushed = self._talk.ask(POLL_QUERY, within_s=POLL_S, **self._server.address)

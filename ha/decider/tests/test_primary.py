@@ -16,7 +16,9 @@ FOUR, SIX = Epoch(4), Epoch(6)
 LEADING = Record(FOUR, FOUR, leading=FOUR)
 FOLLOWER = NodeStatus("postgres-0", "standby", streaming=True, vote_record=Record(FOUR, FOUR))
 BOUND_ELSEWHERE = replace(FOLLOWER, vote_record=Record(SIX, FOUR, frozenset({SIX})))
-NEWER = replace(FOLLOWER, role="primary", vote_record=Record(SIX, SIX, leading=SIX), primary_in_epoch=SIX)
+NEWER = replace(
+    FOLLOWER, role="primary", vote_record=Record(SIX, SIX, leading=SIX), primary_in_epoch=SIX, started_with=3
+)
 
 
 @pytest.fixture(autouse=True)

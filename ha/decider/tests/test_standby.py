@@ -34,6 +34,7 @@ CLONED = replace(GENESIS, leading=NEVER)
 LEADER = NodeStatus(
     "postgres-2",
     "primary",
+    started_with=3,
     vote_record=replace(BOUND, leading=FIVE),
     primary_in_epoch=FIVE,
     confirming=1,

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ha.decider import executor, observe
+from ha.decider import executor
 from ha.decider.conditions import MAX_FAILED_STARTS
 from ha.decider.state import State
 from ha.failover.rejoin import Plan
@@ -30,7 +30,6 @@ class Failing:
         world.postgres.up = False
         world.remember(MINE)
         monkeypatch.setattr(executor, "restart_in_s", lambda deaths: 0.0)
-        monkeypatch.setattr(observe, "listed_members", lambda *_: 3)
         monkeypatch.setattr(volume, "disk_space", lambda: DiskSpace(self.free_mb * MB, 10000 * MB))
         monkeypatch.setattr(
             volume, "inspect", lambda: LocalData(present=True, damaged=volume.record.rewinding)
@@ -120,16 +119,6 @@ def test_a_primary_that_ran_out_of_disk_space_does_not_resume_if_others_can_take
     failing.world.others.say = {"postgres-0": ELECTOR, "postgres-2": replace(ELECTOR, name="postgres-2")}
     failing.free_mb = free_mb
     assert failing.ticks(2) == ["Resume", starts], "the first start is before any exit"
-
-
-def test_an_empty_instance_waits_while_an_older_primary_has_another_cluster_size(
-    failing: Failing, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(observe, "listed_members", lambda *_: 5)
-    failing.world.instance.voter.record = Lost("none", blank=True)
-    failing.world.others.say = {"postgres-0": replace(LEADER, primary_in_epoch=None), "postgres-2": LEADER}
-    assert failing.ticks(1) == []
-    assert "set postgres.nodes back to 5" in failing.world.instance.once.last
 
 
 @pytest.fixture

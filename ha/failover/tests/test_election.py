@@ -240,15 +240,15 @@ def test_a_candidate_refused_for_a_low_epoch_retries_with_a_higher_one(standby: 
 
 def test_a_candidate_that_votes_for_another_one_withdraws(standby: World) -> None:
     def reply(name: str, body: Any) -> Any:
-        standby.instance.vote_handler.vote(Request(Epoch(18)))
-        return {"refused": "this node has promised 18", "seen": 18}
+        standby.instance.vote_handler.vote(Request(Epoch(17), sizes=((3, Epoch(17)),)))
+        return {"refused": "this node has promised 17", "seen": 17}
 
     standby.others.reply = reply
     outcome = standby.instance.campaign.run("its primary has failed")
     assert outcome.epoch is None
     memory = standby.instance.voter.record
     assert isinstance(memory, Record)
-    assert (memory.promise, memory.holds) == (18, frozenset({18}))
+    assert (memory.promise, memory.holds) == (17, frozenset({17}))
     assert standby.control.done == []
 
 

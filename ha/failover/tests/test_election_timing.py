@@ -39,14 +39,14 @@ from ha.quorum.record import Epoch, Lost, Memory, Quorum, Record
 
 THREE = Quorum(1, 3, 1)
 FAST = DetectionTimes.of("fast")
-LEADER = NodeStatus("a", "primary", primary_in_epoch=Epoch(3), confirming=1)
+LEADER = NodeStatus("a", "primary", primary_in_epoch=Epoch(3), confirming=1, started_with=3)
 
 
 @pytest.mark.parametrize(
     ("answer", "what"),
     [
         (LEADER, PrimaryState.HEALTHY),
-        (NodeStatus("a", "primary", primary_in_epoch=Epoch(3)), PrimaryState.NO_PROGRESS),
+        (replace(LEADER, confirming=0), PrimaryState.NO_PROGRESS),
         (NodeStatus("a", "primary", primary_in_epoch=Epoch(6), confirming=1), PrimaryState.DOWN),
         (NodeStatus("a", "primary"), PrimaryState.DOWN),
         (NodeStatus("a", "stopped", handing_over=True), PrimaryState.SWITCHOVER),
@@ -58,7 +58,7 @@ LEADER = NodeStatus("a", "primary", primary_in_epoch=Epoch(3), confirming=1)
 def test_a_response_is_classified_as_a_primary_state(
     answer: NodeStatus | Gone | None, what: PrimaryState
 ) -> None:
-    assert state_of(answer, Epoch(3), 1) is what
+    assert state_of(answer, Epoch(3)) is what
 
 
 @pytest.mark.parametrize(

@@ -77,7 +77,7 @@ def test_peers_still_know_a_failover_after_its_winner_is_gone(settings: Settings
     assert (other.known[0].epoch, other.known[0].leader) == (4, "postgres-1")
 
 
-def test_an_older_agent_without_the_route_is_ignored(settings: Settings) -> None:
+def test_a_peer_that_answers_with_an_error_is_ignored(settings: Settings) -> None:
     with serving([]) as port:
         fetching = Failovers(replace(settings, members=(Member("127.0.0.1"),), agent_port=port))
         fetching.fetch([Member("127.0.0.1")])

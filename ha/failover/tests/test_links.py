@@ -14,7 +14,6 @@ from contextlib import closing, suppress
 from dataclasses import replace
 
 import pytest
-import requests
 
 from ha.base import poll_interval as pace_module
 from ha.base.periodic import PeriodicTask, TaskThread
@@ -24,7 +23,7 @@ from ha.failover import peers as peers_module
 from ha.failover import status_feed
 from ha.failover.peers import Peers
 from ha.failover.status_feed import StatusFeed
-from ha.net.http import Answer, Poller, Route, serve
+from ha.net.http import Answer, Poller, Route
 from ha.postgres.monitoring.status import NodeStatus, is_steady
 from ha.quorum.record import Epoch
 from ha.tests.local_http import serve_tls
@@ -32,7 +31,9 @@ from ha.tests.stand_ins import BOUND, FIVE
 
 pytestmark = pytest.mark.usefixtures("trusted_agents")
 STANDBY = NodeStatus("postgres-0", "standby", streaming=True, vote_record=BOUND, following=FIVE)
-PRIMARY = NodeStatus("postgres-0", "primary", vote_record=BOUND, primary_in_epoch=FIVE, confirming=1)
+PRIMARY = NodeStatus(
+    "postgres-0", "primary", vote_record=BOUND, primary_in_epoch=FIVE, confirming=1, started_with=3
+)
 LONG_S = 60.0
 SO_ATTACH_FILTER, SO_DETACH_FILTER, BPF_RET = 26, 27, 6
 
@@ -217,20 +218,6 @@ def test_a_malformed_message_ends_only_its_own_link(linked, line):
         with pytest.raises(ConnectionError):
             link.receive(LONG_S / 2)
     assert not linked.polled.done()
-
-
-def test_the_long_poll_of_an_older_agent_returns_at_an_event(threads):
-    pace, held = calm(), threading.Event()
-    route = Route(
-        "GET", "/status", lambda _: Answer(200, pace.is_calm), hold=lambda: held.set() or pace.hold()
-    )
-    with serve(0, [route], "127.0.0.1") as server:
-        url = f"http://127.0.0.1:{server.server_port}/status"
-        polled = threads.submit(requests.get, url, headers={"Prefer": "wait=1"}, timeout=LONG_S / 2)
-        assert held.wait(LONG_S / 2)
-        pace.alert()
-        assert polled.result().json() is False
-        server.shutdown()
 
 
 def test_a_periodic_task_slows_down_while_the_cluster_is_healthy_and_wakes_at_an_event() -> None:

@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import json
 import socket
 import threading
 import time
@@ -90,14 +89,14 @@ def test_an_uncached_status_request_respects_its_timeout() -> None:
 
 EPOCH = Epoch(5)
 PRIMARY = SETTINGS.member("postgres-2")
-HEALTHY = NodeStatus("postgres-2", "primary", primary_in_epoch=EPOCH, confirming=1)
+HEALTHY = NodeStatus("postgres-2", "primary", primary_in_epoch=EPOCH, confirming=1, started_with=3)
 
 
 def watcher(noticed: list[str]) -> Watcher:
     def followed_primary() -> tuple[Member, Epoch]:
         return PRIMARY, EPOCH
 
-    return Watcher(1, followed_primary, lambda: True, lambda: noticed.append("noticed"))
+    return Watcher(followed_primary, lambda: True, lambda: noticed.append("noticed"))
 
 
 @pytest.mark.parametrize(
@@ -148,21 +147,3 @@ def test_statuses_cached_before_a_restore_are_discarded(monkeypatch: pytest.Monk
     assert peers.voter_statuses()[name] is None
     peers._latest[name] = (answer, time.monotonic())
     assert peers.voter_statuses()[name] == answer
-
-
-def test_polls_of_an_older_agent_share_one_connection_and_detect_when_the_agent_exits() -> None:
-    body = json.dumps(HEALTHY.to_json()).encode()
-
-    def answer_twice(listener: socket.socket) -> None:
-        with listener, listener.accept()[0] as connection:
-            for _ in range(2):
-                connection.recv(4096)
-                connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
-
-    listener = server_context().wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True)
-    poll = poller(*listener.getsockname())
-    agent = threading.Thread(target=answer_twice, args=(listener,), daemon=True)
-    agent.start()
-    assert [poll(), poll()] == [HEALTHY, HEALTHY]
-    agent.join(5)
-    assert poll() == Gone()

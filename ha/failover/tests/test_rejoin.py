@@ -42,6 +42,7 @@ LEADER = NodeStatus(
     "primary",
     vote_record=Record(Epoch(5), Epoch(5), leading=Epoch(5), history=SECOND),
     primary_in_epoch=Epoch(5),
+    started_with=3,
 )
 MINE = Record(Epoch(0), Epoch(0), history=FIRST)
 

@@ -56,7 +56,6 @@ def cluster(words: str, announced: int = 0) -> dict[str, NodeStatus | None]:
         ("P3 S3 S3 S5 -", 5, 0, None, "postgres-4 does not respond"),
         ("P3 S3 S3 s5 S5", 5, 0, None, "postgres-3 does not stream"),
         ("P3 S3 S3 B5 S5", 5, 0, 1, "higher epoch"),
-        ("P3 S0 S3 S5 S5", 5, 0, None, "back to 3"),
         ("P3 S5 S3 S5 S5", 5, 5, None, "standbys restart"),
         ("P3 S5 - S5 S5", 5, 5, None, "postgres-2 does not stream"),
         ("P3 S5 S5 S5 L5", 5, 5, None, "caught up"),

@@ -25,7 +25,9 @@ PROMISED = Record(Epoch(4), Epoch(3), frozenset({Epoch(4)}), leading=Epoch(3), h
 
 
 def node(name: str, role: str, memory: Memory = FOLLOWED) -> NodeStatus:
-    return NodeStatus(name, role, timeline=3, lsn=5, has_replayed_all_wal=True, vote_record=memory)
+    return NodeStatus(
+        name, role, timeline=3, lsn=5, has_replayed_all_wal=True, vote_record=memory, started_with=3
+    )
 
 
 EMPTY = {"a": node("a", "empty", BLANK), "b": node("b", "empty", BLANK)}

@@ -186,7 +186,6 @@ class Move:
         self.source, self.target = source, target
         self.epoch, self.lineage = 1, "first"
         self.passwords = dict(PASSWORDS)
-        self.earlier_agents: list[str] = []
         self.declared = Declared(
             {"shop": Database("shop", ("pg_trgm",))},
             {name: Role(databases=("shop",)) for name in PASSWORDS},
@@ -201,7 +200,6 @@ class Move:
             lambda: self.passwords,
             lambda: ADMIN_PASSWORD,
             self.poolers,
-            lambda: self.earlier_agents,
         )
         settings = replace(settings, run=target.folder, port=target.port, move=self.config)
         self.context = Context(settings, platform)

@@ -10,12 +10,10 @@ from pathlib import Path
 import pytest
 
 from e2e.clients.page import sections
-from ha.base.settings import Member
 from ha.commands.move import report
 from ha.databases.create_and_alter import _abandoned
 from ha.databases.declared import Database, Role
 from ha.move import copy_back
-from ha.move.api import earlier_agents
 from ha.move.scope import MoveError
 from ha.move.source import create_reader
 from ha.move.tests.servers import PASSWORDS, refusal, server, until
@@ -30,8 +28,6 @@ from ha.move.tests.test_move_with_servers import (
     ids,
     writer,
 )
-from ha.net.http import Answer, Route
-from ha.tests.local_http import serving
 from ha.tests.local_postgres import rows
 
 pytestmark = pytest.mark.full
@@ -345,28 +341,6 @@ def test_a_restore_keeps_the_applications_here_while_the_source_is_closed_or_gon
     assert (move.tick()["blockers"], move.target.is_open) == ([], True)
     move.source.stop()
     assert (move.tick()["source_reopened"], move.target.is_open) == (False, True)
-
-
-def test_an_agent_of_an_earlier_release_forbids_the_reopen(switched):
-    switched.earlier_agents = ["postgres-2"]
-    with pytest.raises(MoveError, match="postgres-2 runs an earlier release"):
-        switched.mover.command("reopen", copies=False)
-    assert (switched.tick()["phase"], open_sides(switched)) == ("switched", (False, True))
-
-
-def test_an_earlier_release_is_known_by_its_report(move, settings):
-    settings = replace(settings, secrets=replace(settings.secrets, read_token="token"))
-    settings = replace(settings, members=(Member("127.0.0.1"), settings.self_member))
-    present = move.mover.status()
-    earlier = {key: one for key, one in present.items() if key != "failed_reopen"}
-    for answer, expected in (
-        (Answer(200, earlier), ["127"]),
-        (Answer(200, present), []),
-        (Answer(404, ""), []),
-    ):
-        with serving([Route("GET", "/move", lambda _, answer=answer: answer, lambda _: True)]) as port:
-            assert earlier_agents(replace(settings, agent_port=port)) == expected
-    assert earlier_agents(replace(settings, agent_port=port)) == []
 
 
 def test_a_deferred_trigger_cannot_change_rows_after_their_comparison(move):

@@ -105,7 +105,7 @@ def test_a_link_replaces_repeated_checks_and_reports_promotions(
     feed, checks, promotions = PromotionFeed(), [], []
     routes = [
         Route("GET", "/identity", lambda body: checks.append(body) or Answer(200, {"host": ZERO.host})),
-        Route("GET", "/promotions", lambda _: Answer(200, {}), "t", None, feed.subscribed),
+        Route("GET", "/promotions", lambda _: Answer(200, {}), "t", feed.subscribed),
     ]
     kill = agents.start(OLD, replace(agents.settings, me=ZERO.name), routes)
     with closing(IdentityCheck(agents.settings, ZERO, lambda: promotions.append(True))) as identity:
@@ -120,7 +120,7 @@ def test_a_link_replaces_repeated_checks_and_reports_promotions(
 def test_a_link_is_opened_once_the_token_is_accepted(agents: Agents, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ha.net.identity.REPEAT_S", 0.005)
     feed, promotions, settings = PromotionFeed(), [], replace(agents.settings, me=ZERO.name)
-    route = Route("GET", "/promotions", lambda _: Answer(200, {}), "rotated", None, feed.subscribed)
+    route = Route("GET", "/promotions", lambda _: Answer(200, {}), "rotated", feed.subscribed)
     agents.start(OLD, settings, [identity_route(settings), route])
     with closing(IdentityCheck(settings, ZERO, lambda: promotions.append(True))) as identity:
         assert (identity.check(OLD), identity.wait()) == (Reply.RIGHT, True)

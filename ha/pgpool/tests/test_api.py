@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import threading
-import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
@@ -72,7 +70,7 @@ def pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Agen
         yield agent, f"http://127.0.0.1:{port}"
 
 
-@pytest.mark.parametrize(("method", "path"), [("GET", "/metrics"), ("GET", "/status"), ("POST", "/wake")])
+@pytest.mark.parametrize(("method", "path"), [("GET", "/metrics"), ("GET", "/status")])
 def test_routes_require_the_read_token(pool: tuple[Agent, str], method: str, path: str) -> None:
     assert requests.request(method, pool[1] + path, timeout=60).status_code == 401
     assert requests.request(method, pool[1] + path, headers=HEADERS, timeout=60).ok
@@ -87,16 +85,3 @@ def test_metrics_are_those_of_the_last_round(pool: tuple[Agent, str]) -> None:
 def test_the_status_reports_the_connection_counts(pool: tuple[Agent, str]) -> None:
     counts = requests.get(f"{pool[1]}/status", headers=HEADERS, timeout=60).json()["crowd"]
     assert (counts["clients"], counts["places"], counts["refused"]) == (0, 32, 0)
-
-
-def test_a_wake_request_interrupts_the_sleep_between_rounds(
-    pool: tuple[Agent, str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    agent, url = pool
-    monkeypatch.setattr(type(agent.pool.pgpool), "running", property(lambda _: True))
-    calls = threading.Timer(0.3, lambda: requests.post(f"{url}/wake", headers=HEADERS, timeout=60))
-    began = time.monotonic()
-    calls.start()
-    agent.sleep_until(began + 20)
-    assert 0.3 <= time.monotonic() - began < 5
-    calls.join()

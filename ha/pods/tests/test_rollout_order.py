@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from ha.failover.switchover import candidates, with_higher_limits
+from ha.failover.switchover import candidates
 from ha.net.kubernetes import ApiError
 from ha.pods.absent_instances import absent_names
-from ha.pods.rollout_order import LAST, Pod, Pods, RolloutOrder, Step, next_step, reported_limits
+from ha.pods.rollout_order import LAST, Pod, Pods, RolloutOrder, Step, next_step
 from ha.postgres.monitoring.status import NodeStatus, Replica
 from ha.quorum.record import Epoch
 
@@ -184,20 +184,3 @@ OLD, NEW = Pod("postgres-0", "old", is_ready=True), Pod("postgres-2", "new", is_
 )
 def test_the_primarys_next_step(others, is_steady, expected):
     assert next_step("postgres-1", "new", others, is_steady=is_steady) == expected
-
-
-@pytest.mark.parametrize(
-    ("of_primary", "of_updated", "avoided"),
-    [
-        pytest.param((790, 8), (790, 8), ["postgres-0"], id="an older primary"),
-        pytest.param((790, 8), (900, 8), ["postgres-2"], id="higher limits would restart the other standby"),
-        pytest.param((790, 8, 0), (790, 8), [], id="a current primary"),
-    ],
-)
-def test_a_primary_of_an_older_release_prefers_the_updated_standby(of_primary, of_updated, avoided):
-    primary = NodeStatus("postgres-1", "primary", primary_in_epoch=Epoch(1), limits=of_primary)
-    limits = {"postgres-0": (790, 8), "postgres-2": reported_limits(of_updated, {"postgres-1": primary})}
-    assert (
-        with_higher_limits({name: NodeStatus(name, "standby", limits=has) for name, has in limits.items()})
-        == avoided
-    )

@@ -2,8 +2,7 @@
 
 PostgreSQL starts a walreceiver only after it has replayed all of pg_wal. Until then a new primary may have no
 synchronous standby, and its commits wait. This receiver does the walreceiver's job meanwhile, with the same login and
-replication slot. It writes straight into pg_wal, so the acknowledged WAL is found after a restart, in an election, and
-by an agent of an older release.
+replication slot. It writes straight into pg_wal, so the acknowledged WAL is found after a restart and in an election.
 
 Without a primary, it can also copy WAL from another standby (rule 22).
 """

@@ -1,5 +1,3 @@
-import json
-import zlib
 from dataclasses import replace
 from pathlib import Path
 
@@ -124,19 +122,6 @@ def test_a_record_without_sizes_takes_the_cluster_size_from_the_seat_key(
 
 
 @pytest.mark.parametrize(
-    ("sizes", "members", "k"),
-    [({3: 7}, 3, 1), ({5: 7}, 5, 2), ({3: 2, 5: 7}, 5, 2), ({3: 7, 5: 2}, 3, 1), ({3: 3, 5: 7}, 0, 0)],
-)
-def test_the_seat_key_has_the_only_size_that_counts_or_zero(
-    path: Path, sizes: dict[int, int], members: int, k: int
-) -> None:
-    record = replace(FULL, sizes=tuple((n, Epoch(epoch)) for n, epoch in sizes.items()))
-    Store(path, QUORUM).write(record)
-    assert json.loads(path.read_text().partition("\n")[0])["seat"] == vars(Quorum(1, members, k))
-    assert Store(path, QUORUM).read() == record
-
-
-@pytest.mark.parametrize(
     "wrong",
     [
         {"promise": Epoch(1), "floor": Epoch(2)},
@@ -150,23 +135,13 @@ def test_an_inconsistent_record_is_rejected(wrong: dict[str, object]) -> None:
         Record(**wrong)  # type: ignore[arg-type]
 
 
-def test_agents_of_the_first_release_read_it(path: Path) -> None:
-    """Those agents parse the first line as the record, and the stripped remainder as its checksum."""
-    store = Store(path, QUORUM)
-    store.write(FIRST)
-    store.write(FULL)
-    body, _, check = path.read_text().partition("\n")
-    assert check.strip() == f"{zlib.crc32(body.encode()):08x}"
-    assert json.loads(body) == {"seat": vars(QUORUM), "record": FULL.to_json()}
-
-
 def _fail(_: int) -> None:
     raise OSError("no space")
 
 
 @pytest.mark.parametrize(
     ("why", "expected"),
-    [(UNREAD.why, True), ("the agent has not read it yet", True), ("vote.json is missing", False)],
+    [(UNREAD.why, True), ("vote.json is missing", False)],
 )
-def test_an_unread_record_is_recognized_in_the_status_of_every_release(why: str, expected: bool) -> None:
+def test_an_unread_record_is_recognized_in_a_status(why: str, expected: bool) -> None:
     assert (memory_from_json({"lost": why, "blank": False}) == UNREAD) is expected

@@ -149,8 +149,7 @@ def test_the_sizes_that_a_candidate_records(
             SHRUNK, BEFORE, 18, {3: 1, 5: 18}, Bound, {3: 1, 5: 18}, id="candidate still has a vote"
         ),
         pytest.param(SHRUNK, AFTER, 18, {3: 1, 5: 18}, Refused, {}, id="candidate was removed"),
-        pytest.param(THREE, AFTER, 4, {}, Bound, {3: 4}, id="an older agent"),
-        pytest.param(GROWING, AFTER, 4, {}, Silent, {}, id="an older agent during a resize"),
+        pytest.param(THREE, AFTER, 15, {}, Refused, {3: 0}, id="a request without sizes"),
     ],
 )
 def test_a_voter_records_the_candidates_sizes_or_returns_its_own(
@@ -183,24 +182,14 @@ def test_winning_needs_a_quorum_under_every_size_that_counts(
     assert is_majority(quorum(0, me), sizes_that_count(me, AFTER), [0, *voters]) is wins
 
 
-@pytest.mark.parametrize(("memory", "wins"), [(THREE, True), (GROWING, False), (SHRUNK, False)])
-def test_an_older_agents_vote_counts_only_if_the_size_never_changed(memory: Record, wins: bool) -> None:
-    me = standing(0, memory)
-    answers = dict.fromkeys([1, 2], Granted(me.promise, position(me, AFTER)))
-    assert count(quorum(0, me), me, Facts(lsn=AFTER), answers).allowed is wins
-
-
 def test_a_refusal_from_a_non_voting_instance_is_ignored() -> None:
     me = standing(0, SHRUNK)
     answers: dict[int, Answer] = {1: Granted(me.promise, position(me, AFTER), 3), 3: Refused("no", Epoch(18))}
     assert count(quorum(0, me), me, Facts(lsn=AFTER), answers).allowed
 
 
-@pytest.mark.parametrize(
-    ("memory", "reported"), [(GROWING, {3: 15}), (THREE, {})], ids=["reported", "an older agent"]
-)
-def test_a_follower_has_the_sizes_of_its_primary(memory: Record, reported: Pairs) -> None:
-    bound = follow(memory, Epoch(15), None, sizes(reported))
+def test_a_follower_has_the_sizes_of_its_primary() -> None:
+    bound = follow(GROWING, Epoch(15), None, sizes({3: 15}))
     assert isinstance(bound, Bound)
     assert bound.record.sizes == sizes({3: 15})
 

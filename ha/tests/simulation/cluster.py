@@ -55,8 +55,6 @@ class Node:
         self.routes: dict[str, Route] = {}
         self.is_up, self.holds, self.start_at = True, 0, 0.0
         self.lag_s, self.login_s, self.listed_members = 0.0, 0.005, 0
-        self.has_links = True
-        """False for an agent that, like those up to release 0.14, neither offers nor opens links."""
         self.recovery_s = 0.0
         """How much longer than usual PostgreSQL needs to start."""
         self.failing: dict[str, float] = {}

@@ -136,12 +136,12 @@ class Poller:
         """Return the response's body."""
         return _request(self._host, f"GET /{path}", None, self._timeout_s).body
 
-    def subscribe(self, path: str) -> tuple[Any, Link | None]:
-        """Return the response's body, and a link unless one of the agents has none."""
+    def subscribe(self, path: str) -> tuple[Any, Link]:
+        """Return the response's body, and a link."""
         server = here().cluster.named(Member(self._host).name)
         agent, body = server.agent, self.get(path)
-        if not (agent.is_alive and server.has_links and here().has_links):
-            return body, None
+        if not agent.is_alive:
+            raise ConnectionResetError("Connection reset by peer")
         mine, theirs = Link(here()), Link(server)
         mine.other, theirs.other = theirs, mine
         routes = {(route.method, route.path): route for route in server.routes.values()}

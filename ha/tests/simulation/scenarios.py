@@ -64,8 +64,6 @@ class Schedule:
         self.scheduler.note(
             "scenario", f"{self.scenario.__name__}, {cluster.members} instances, timing {profile}"
         )
-        if self.scenario is not busy_failover and self.scheduler.random.random() < 0.15:
-            self.scheduler.random.choice(cluster.nodes).has_links = False
         if random.random() < 0.9:
             cluster.fill_volumes(random.choice(cluster.nodes))
         self.heal(steady_s=random.choice((0.5, 0.5, 7.0)))
