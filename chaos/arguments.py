@@ -242,7 +242,6 @@ def _add_report(parser: argparse.ArgumentParser) -> None:
         metavar="HISTORY",
         help="history files, folders of them, or results.jsonl files (default: all runs in build/chaos)",
     )
-    add("--previous", type=Path, metavar="FILE", help="deprecated, has no effect")
     add(
         "--out",
         type=Path,

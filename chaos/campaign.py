@@ -55,7 +55,7 @@ class Campaign:
     published: Path | None = None
     """Another results file, whose runs count towards the series too. It is never written here."""
     origin: Origin = field(default_factory=Origin)
-    """It goes into the verdict and not into the history, whose readers of earlier releases refuse new keys."""
+    """The commit and the processor, which go into the verdict."""
 
     @property
     def folder(self) -> Path:

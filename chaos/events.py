@@ -312,7 +312,4 @@ def parse(raw: Any) -> Event:
 def dump(event: Event) -> dict[str, Any]:
     """Convert an event to the JSON object that `parse` reads."""
     cls = type(event)
-    raw = {"kind": NAMES[cls], **{name: getattr(event, name) for name in FIELDS[cls]}}
-    if isinstance(event, Run) and not event.code:
-        del raw["code"]  # Releases up to 0.14 refuse a history with this key.
-    return raw
+    return {"kind": NAMES[cls], **{name: getattr(event, name) for name in FIELDS[cls]}}

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, is_dataclass, replace
 from typing import Any, cast, get_args, get_origin
 
 from kube_flask.synth.settings import Pods, Resources, Settings
-from kube_flask.synth.settings.load import RETIRED, load, settings_of
+from kube_flask.synth.settings.load import load, settings_of
 from kube_flask.synth.settings.presets import PRESETS
 from kube_flask.synth.settings.timing import BASELINE, PROFILES, Timing
 from kube_flask.synth.settings.value_types import IntRange, Text
@@ -62,8 +62,8 @@ class Row:
 
 
 def is_documented(name: str) -> bool:
-    """Return whether a setting or group belongs in the tables: test-only and ignored settings do not."""
-    return name not in RETIRED and not any(f"{name}.".startswith(f"{one}.") for one in TEST_ONLY)
+    """Return whether a setting or group belongs in the tables: test-only settings do not."""
+    return not any(f"{name}.".startswith(f"{one}.") for one in TEST_ONLY)
 
 
 def page() -> str:
@@ -95,12 +95,6 @@ def page() -> str:
     default = {name: value for name, value in asdict(Timing()).items() if name in PROFILES[BASELINE]}
     profiles = {name: default | changes for name, changes in PROFILES.items() if name != BASELINE}
     parts += [_comparison(profiles, default)]
-    parts += [
-        "## Ignored settings\n",
-        "These are accepted with a warning.\n",
-    ]
-    by_reason = {why: [f"`{name}`" for name in RETIRED if RETIRED[name] == why] for why in RETIRED.values()}
-    parts += ["".join(f"- {', '.join(names)}: {why}.\n" for why, names in by_reason.items())]
     return "\n".join(parts)
 
 

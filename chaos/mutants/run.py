@@ -52,8 +52,6 @@ JSON = Path("build/chaos/mutants.json")
 PAGE = Path(__file__).with_name("page.md")
 """The template of results/mutants.md. ROWS is replaced by the table's rows."""
 UNTRIED = "not tried yet"
-RETIRED = {"health-check-off": "pgpool's health check is always off"}
-"""Removed mutants, with the reason. Their names are still accepted but select nothing."""
 STYLES = {"killed": "green", "survived": "bold red", "unclear": "bold red", "error": "bold yellow"}
 Word = Literal["killed", "survived", "unclear", "error"]
 
@@ -302,9 +300,9 @@ def recorded(root: Path) -> list[MutantResult]:
 def chosen(names: Sequence[str], ci: bool) -> list[Mutant]:
     """Return the mutants that the names and --ci select. Raises SettingsError for an unknown name."""
     for name in names:
-        if name not in MUTANTS and name not in RETIRED:
+        if name not in MUTANTS:
             raise SettingsError(f"There is no mutant {name}; available: {', '.join(MUTANTS)}.")
-    wanted = [MUTANTS[name] for name in names or MUTANTS if name not in RETIRED]
+    wanted = [MUTANTS[name] for name in names or MUTANTS]
     return [mutant for mutant in wanted if mutant.ci or names or not ci]
 
 
@@ -318,10 +316,6 @@ def try_mutants(settings: Settings, console: Console, progress: Progress, args: 
     """Test the mutants and return the exit code. Raises RunError if the original platform cannot be restored."""
     outcomes: list[MutantResult] = []
     mutants = chosen(args.names, args.ci)
-    for name in RETIRED.keys() & args.names:
-        console.print(f"The mutant {name} has no effect any more: {RETIRED[name]}.")
-    if not mutants:
-        return PASSED
     if args.list:
         table = Table("mutant", "disabled safety mechanism", "experiment", "checker", "CI", box=None)
         for one in mutants:

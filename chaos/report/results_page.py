@@ -8,7 +8,6 @@ A series is a set of runs of one experiment under the same conditions. A history
 from __future__ import annotations
 
 import argparse
-import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -167,8 +166,6 @@ def page(
 
 def report(root: Path, args: argparse.Namespace) -> int:
     """Write the report. Return 1 if a newest series has a failed run. Raises ReportError if there are no runs."""
-    if args.previous:
-        print("--previous has no effect any more: the report lists older series itself.", file=sys.stderr)
     here = root / BUILD
     experiments = {name: load(name) for name in names()}
     results = _load(args, here)

@@ -7,7 +7,6 @@ injection.
 from __future__ import annotations
 
 import io
-import json
 import math
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -355,9 +354,6 @@ def _svg(figure: Figure, label: str, prefix: str) -> str:
 
 CONNECTION = re.compile(r'"[^"]*\bhost=([\w-]+)[^"]*"')
 FULL_NAME = re.compile(r"\b([a-z][\w-]*)\.[\w-]+\.[\w-]+\.svc(?:\.[\w-]+)*(?:\(\d+\))?")
-# FACTS, OBJECT and `_pool` match only histories of older releases. Today's agents log sentences instead.
-FACTS = re.compile(r" from LocalData\(.*?\) and (?=[\w-]+=|$)")
-OBJECT = re.compile(r"^ha\.(?:pg)?pool[^{]*?(?P<what>seen|decision) (?P<raw>\{.*\})$")
 STATE_CHANGE = re.compile(
     r"decision|promot|gate|winner|new primary|failover done|new timeline|streaming WAL|ready to accept"
     r"|shutdown request|deposed|diverged|rewind|clon|stopping|vote|grant|fence|lead"
@@ -398,26 +394,8 @@ def notes(decisions: Iterable[Decision]) -> tuple[Note, ...]:
 
 
 def _shorten(text: str) -> str:
-    """Shorten a log line: drop connection strings, domain names and the state that the chart already shows."""
-    if match := OBJECT.match(text):
-        try:
-            return _pool(match["what"], json.loads(match["raw"]))
-        except (ValueError, AttributeError):
-            pass
-    text = CONNECTION.sub(r"\1", text)
-    text = FULL_NAME.sub(r"\1", text)
-    return FACTS.sub("; peers ", text)
-
-
-def _pool(what: str, line: dict[str, Any]) -> str:
-    if what == "decision":
-        aim = " ".join(str(line[key]) for key in ("action", "node") if line.get(key))
-        return f"pooler agent: decision {aim}: {line.get('why', '')}"
-    view = line.get("view") or {}
-    primary = [name for name, state in view.items() if state == "up primary"]
-    down = [name for name, state in view.items() if state.startswith("down")]
-    tail = f", down {', '.join(down)}" if down else ""
-    return f"pooler agent: sees primary {line.get('truth') or 'none'}; pgpool has {', '.join(primary) or 'none'}{tail}"
+    """Drop the connection strings and domain names from a log line."""
+    return FULL_NAME.sub(r"\1", CONNECTION.sub(r"\1", text))
 
 
 def short(name: str) -> str:

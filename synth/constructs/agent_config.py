@@ -26,7 +26,6 @@ from kube_flask.synth.settings.timing import Timing
 __all__ = ["CONFIG_MAP", "data", "ha_json", "read_at_start", "sizing_json"]
 
 CONFIG_MAP = "ha"
-ONLY_FOR_SYNTH = ("allow_unsafe", "child_nodes_disconnect_s")
 BACKUP_SCHEDULE = ("every_h", "full_every_d", "keep_d", "test_every_d")
 """The agents reload the first three (ha/backup/base_backups/schedule.py). Only the `ha` command reads the last."""
 
@@ -73,7 +72,7 @@ def ha_json(settings: Settings) -> dict[str, Any]:
         ),
         "tls": {"mode": settings.tls.mode},
         **backup_config.ha_json_section(settings),
-        # Released agents would reject these keys inside `backup`.
+        # Agents of 0.16.0 would reject these keys inside `backup`.
         **({} if settings.restore.purpose == "auto" else {"restore_purpose": settings.restore.purpose}),
         **({"restore_run_jobs": True} if settings.restore.run_jobs else {}),
         **settings.move.ha_json(settings.databases),
@@ -85,18 +84,18 @@ def ha_json(settings: Settings) -> dict[str, Any]:
 def _split(timing: Timing) -> tuple[dict[str, Any], dict[str, Any]]:
     """Split the timing settings into those for PostgreSQL and repmgr, and those for pgpool.
 
-    Released agents reject unknown keys in these two groups, so a new setting needs a new group.
+    Agents of 0.16.0 reject unknown keys in these two groups, so a new setting needs a new group.
     """
-    values = {name: value for name, value in asdict(timing).items() if name not in ONLY_FOR_SYNTH}
-    names = [name for name in values if name.startswith(("pgpool_", "health_check_"))]
-    of_pgpool = {name.removeprefix("pgpool_"): values.pop(name) for name in names}
+    values = asdict(timing)
+    del values["allow_unsafe"]
+    of_pgpool = {"connect_timeout_ms": values.pop("pgpool_connect_timeout_ms")}
     return values, of_pgpool
 
 
 def sizing_json(settings: Settings) -> dict[str, Any]:
     """Return the derived parameters, by the size that they follow (see ha/postgres/config/derived_parameters.py).
 
-    They are not in parameters.json, which overrides ALTER SYSTEM and which agents of earlier releases would apply.
+    They are not in parameters.json, because that overrides ALTER SYSTEM.
     """
 
     def of_pod(resources: Resources) -> dict[str, Any]:

@@ -68,7 +68,7 @@ def ha_json_section(settings: Settings) -> dict[str, Any]:
             "port": int(port or 443),
             "bucket": backup.bucket or NAME,
             "region": backup.region or amazon_region(host) or DEFAULT_REGION,
-            # Released agents reject this key, and use the same default.
+            # Agents of 0.16.0 reject this key, and use the same default.
             **({"path": path} if path != f"/{settings.cluster}" else {}),
             **({"read_only": True} if backup.read_only else {}),
             "lineage": restore.lineage,

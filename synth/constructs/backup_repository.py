@@ -1,8 +1,7 @@
 """The backup repository for `backup: {kind: volume}`: a StatefulSet with one pod and its own volume.
 
-It serves S3 (ha/backup/s3/), although pgBackRest could also use SFTP, for two reasons. Released agents support
-only S3, and need the repository during a rolling upgrade and from other namespaces. And over SFTP, pgBackRest 2.55 does
-not fsync directories, so a power failure could lose a WAL segment that counts as archived.
+It serves S3 (ha/backup/s3/), although pgBackRest could also use SFTP. Over SFTP, pgBackRest 2.55 does not fsync
+directories, so a power failure could lose a WAL segment that counts as archived.
 """
 
 from __future__ import annotations

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from cdk8s_plus_33 import k8s
 
-from kube_flask.synth.constructs.security_context import pod_security_context
+from kube_flask.synth.constructs.security_context import POD_SECURITY_CONTEXT
 from kube_flask.synth.constructs.values import quantity
 from kube_flask.synth.settings import Pods, Resources, Settings, Toleration
 
@@ -66,7 +66,6 @@ def pod_spec(
     may_have_had_account: bool = False,
     init_container: k8s.Container | None = None,
     pods: Pods,
-    sysctls: Mapping[str, str] | None = None,
     is_stateless: bool = False,
     host_aliases: Sequence[k8s.HostAlias] = (),
 ) -> k8s.PodSpec:
@@ -95,7 +94,7 @@ def pod_spec(
         host_aliases=list(host_aliases) or None,
         image_pull_secrets=[k8s.LocalObjectReference(name=pull)] if pull else None,
         restart_policy=restart_policy,
-        security_context=pod_security_context(sysctls or {}),
+        security_context=POD_SECURITY_CONTEXT,
         termination_grace_period_seconds=grace_s,
         node_selector=dict(pods.node_selector) or None,
         tolerations=tolerations or None,

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from cdk8s_plus_33 import k8s
 
 from kube_flask.synth.settings.patch_rules import UID
 
-__all__ = ["CONTAINER_SECURITY_CONTEXT", "UID", "pod_security_context"]
+__all__ = ["CONTAINER_SECURITY_CONTEXT", "POD_SECURITY_CONTEXT", "UID"]
 
 CONTAINER_SECURITY_CONTEXT = k8s.SecurityContext(
     allow_privilege_escalation=False,
@@ -20,17 +18,12 @@ CONTAINER_SECURITY_CONTEXT = k8s.SecurityContext(
     run_as_user=UID,
     seccomp_profile=k8s.SeccompProfile(type="RuntimeDefault"),
 )
-
-
-def pod_security_context(sysctls: Mapping[str, str]) -> k8s.PodSecurityContext:
-    """Return the security context of a pod, with these sysctls."""
-    return k8s.PodSecurityContext(
-        fs_group=UID,
-        # Skip the recursive chown if the volume already has the group: a large PGDATA would delay every start.
-        fs_group_change_policy="OnRootMismatch",
-        run_as_group=UID,
-        run_as_non_root=True,
-        run_as_user=UID,
-        seccomp_profile=k8s.SeccompProfile(type="RuntimeDefault"),
-        sysctls=[k8s.Sysctl(name=name, value=value) for name, value in sysctls.items()] or None,
-    )
+POD_SECURITY_CONTEXT = k8s.PodSecurityContext(
+    fs_group=UID,
+    # Skip the recursive chown if the volume already has the group: a large PGDATA would delay every start.
+    fs_group_change_policy="OnRootMismatch",
+    run_as_group=UID,
+    run_as_non_root=True,
+    run_as_user=UID,
+    seccomp_profile=k8s.SeccompProfile(type="RuntimeDefault"),
+)

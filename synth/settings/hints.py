@@ -58,6 +58,7 @@ ELSEWHERE = {
     ),
     r"roles\.[^.]*\.access\..*": "access covers a whole database; grant a schema or a table with SQL",
     r"pgpool\.pooledreset": "port 6432 needs no reset; remove it",
+    r"timing\.(childnodesdisconnects|healthcheck.*)": "the agents check the instances on their own schedule; remove it",
     r"preset": "write `preset` at the top level of a file, or use --preset",
     r"(.*\.)?(sidecars?|(init|extra)?containers|(extra)?env(vars|from)?|(extra)?volume(s|mounts))": PATCH,
     r"(.*\.)?((node|pod|podanti)?affinity|topologyspread(constraints)?|(pod|container)?securitycontext)": PATCH,

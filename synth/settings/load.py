@@ -54,18 +54,9 @@ from kube_flask.synth.settings.warnings.exposure import exposure_notes
 from kube_flask.synth.settings.warnings.patches import patch_notes
 from kube_flask.synth.settings.warnings.sizing import sizing_notes
 
-__all__ = ["RETIRED", "UsageError", "first_error", "from_mapping", "load", "meaning", "settings_of"]
+__all__ = ["UsageError", "first_error", "from_mapping", "load", "meaning", "settings_of"]
 
 POOLED_CLIENTS = "pgpool.pooled_clients"
-RETIRED = {
-    "timing.child_nodes_disconnect_s": "the agent fences an isolated primary with its own timeouts",
-    "postgres.parameters.update_process_title": "it is always on because the agents read process titles",
-    **{
-        f"timing.health_check_{name}": "the agent checks the instances instead of pgpool"
-        for name in ("period_s", "timeout_s", "max_retries", "retry_delay_s")
-    },
-}
-"""Settings that are ignored, with the reason. They are accepted so that older settings files keep working."""
 MAPPING = "settings"
 """The source label of values that a program passes."""
 OCTAL = re.compile(r"[-+]?0[0-9_]+")
@@ -132,8 +123,6 @@ def _combine(
 
 def _validated(given: Mapping[str, SourcedValue], say: Callable[[str], object]) -> Settings:
     """Build the settings from values by dotted name, and warn. Raises InvalidSetting for the first error."""
-    for name in sorted(RETIRED.keys() & given.keys()):
-        say(f"{given[name].source}: {name} is ignored: {RETIRED[name]}; remove it")
     given = without_unused_backup_settings(given, say)
     written, given = given, with_implied_defaults(without_unusable_preset_values(given))
     settings = _build(given) if POOLED_CLIENTS in given else _with_pooled_clients(given, say)

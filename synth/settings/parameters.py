@@ -57,6 +57,7 @@ MANAGED = {
         *("ignore_invalid_pages", "zero_damaged_pages", "ignore_checksum_failure"),
     ),
     "agents would treat a server that delays logins as failed": ("pre_auth_delay", "post_auth_delay"),
+    "the agents read process titles, so it is always on": ("update_process_title",),
     "a standby would exit at the first page that differs": ("wal_consistency_checking",),
     "the log must go to `kubectl logs` and not to the data volume": ("logging_collector",),
     "pgpool and pg_hba.conf are configured for scram-sha-256 only": ("password_encryption",),

@@ -30,6 +30,8 @@ PROFILES: dict[str, dict[str, int]] = {
     },
 }
 """The values of each profile. `bitnami` is a baseline for measurements and not for production."""
+GAP_BOUND_S = {"fast": 9, "safe": 11, BASELINE: 28}
+"""The write downtime that the poolers bridge, by profile. A change alters max_connections, and restarts all pods."""
 MIN_MONITOR_INTERVAL_S = 5
 """ha/templates/repmgr.conf.j2 raises monitor_interval_s to this unless primary_visibility_consensus is on."""
 
@@ -43,12 +45,12 @@ class Timing:
 
     SHORTHAND: ClassVar[tuple[str, ...]] = ("profile",)
     profile: Literal["fast", "safe", "bitnami"] = "safe"
-    """The timing profile. On an overloaded machine, `fast` causes unnecessary failovers."""
+    """The timing profile. It also sizes the poolers. On an overloaded machine, `fast` causes unnecessary failovers."""
     allow_unsafe: Flag = False
     """For tests only: accept unsafe timeouts and the profile `bitnami`. `--allow-unsafe-timing` sets it."""
     monitor_interval_s: Annotated[int, IntRange(1, 60, "seconds")] = 1
-    """A part of the write downtime for which the pooler pods are sized.
-    repmgrd checks its upstream instance at this interval, but at most every 5 s without `primary_visibility_consensus`.
+    """repmgrd checks its upstream instance at this interval, but at most every 5 s without
+    `primary_visibility_consensus`.
     """
     reconnect_attempts: Annotated[int, IntRange(1, 60)] = PROFILES["safe"]["reconnect_attempts"]
     """Failed connection attempts after which repmgrd considers the primary down. More tolerate a longer stall."""
@@ -66,27 +68,8 @@ class Timing:
     """PostgreSQL's `wal_sender_timeout` and `wal_receiver_timeout`: after this much silence, the primary or the
     standby closes the replication connection.
     """
-    child_nodes_disconnect_s: Annotated[int, IntRange(1, 60, "seconds")] = 2
-    """Ignored: the agent fences an isolated primary with its own timeouts."""
     pgpool_connect_timeout_ms: Annotated[int, IntRange(100, 60_000, "milliseconds")] = 1000
     """Timeout of pgpool's connection attempts to an unresponsive instance."""
-    health_check_period_s: Annotated[int, IntRange(1, 60, "seconds")] = 1
-    """Ignored: pgpool's health check is disabled. Agents of older releases still read all `health_check_*` settings."""
-    health_check_timeout_s: Annotated[int, IntRange(1, 60, "seconds")] = 2
-    """Ignored, like `health_check_period_s`."""
-    health_check_max_retries: Annotated[int, IntRange(0, 60)] = 2
-    """Ignored, like `health_check_period_s`."""
-    health_check_retry_delay_s: Annotated[int, IntRange(1, 60, "seconds")] = 1
-    """Ignored, like `health_check_period_s`."""
-
-    @property
-    def earliest_promotion_s(self) -> int:
-        """The minimum seconds from a network partition until repmgrd promotes a standby on the other side.
-
-        With connect timeout C, reconnect attempts A and reconnect interval I, that is C + A*C + (A-1)*I + C.
-        """
-        connect, attempts = self.connect_timeout_s, self.reconnect_attempts
-        return connect + attempts * connect + self.patience_s + connect
 
     @property
     def patience_s(self) -> int:
@@ -94,22 +77,9 @@ class Timing:
         return (self.reconnect_attempts - 1) * self.reconnect_interval_s
 
     @property
-    def fence_s(self) -> int:
-        """The seconds in which repmgr fenced an isolated primary. The agent does that now, with its own timeouts."""
-        return self.wal_sender_timeout_s + 1 + self.child_nodes_disconnect_s
-
-    @property
-    def pgpool_patience_s(self) -> int:
-        """The seconds for which pgpool's health check would wait for an instance. That check is disabled."""
-        return self.health_check_period_s + self.health_check_max_retries * self.health_check_retry_delay_s
-
-    @property
     def gap_bound_s(self) -> int:
-        """The upper bound of the write downtime after the primary is partitioned, in seconds.
-
-        It adds one monitor interval, the detection time, 1 s of polling, and 2 s until a standby first acknowledges.
-        """
-        return self.monitor_interval_s + self.earliest_promotion_s + 1 + 2
+        """The write downtime of a failover for which the pooler pods are sized, in seconds."""
+        return GAP_BOUND_S[self.profile]
 
     @property
     def unsafe(self) -> bool:

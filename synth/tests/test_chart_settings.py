@@ -39,8 +39,8 @@ def test_another_namespace_than_the_charts_is_refused(source, configured):
 
 
 def test_a_warning_is_printed_once(source, capsys):
-    settings_for_chart(source({"timing": {"health_check_period_s": 5}}), "shop")
-    assert capsys.readouterr().err.count("timing.health_check_period_s is ignored") == 1
+    settings_for_chart(source({"timing": {"monitor_interval_s": 4}}), "shop")
+    assert capsys.readouterr().err.count("timing.monitor_interval_s is 4") == 1
 
 
 @pytest.mark.parametrize(

@@ -116,15 +116,3 @@ def test_a_stateless_pod_leaves_a_failed_node_early_unless_its_own_toleration_sa
     pods = settings.postgres.pods
     spec = pod_spec(settings, k8s.Container(name="any"), volumes=[], pods=pods, is_stateless=True)
     assert [one.toleration_seconds for one in spec.tolerations] == seconds
-
-
-def test_pod_spec_accepts_its_released_argument_sysctls():
-    from cdk8s_plus_33 import k8s
-
-    from kube_flask.synth.constructs.pod import pod_spec
-
-    settings, sysctls = tolerations(), {"net.ipv4.tcp_keepalive_time": "5"}
-    spec = pod_spec(
-        settings, k8s.Container(name="any"), volumes=[], pods=settings.postgres.pods, sysctls=sysctls
-    )
-    assert {one.name: one.value for one in spec.security_context.sysctls} == sysctls

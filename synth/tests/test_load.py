@@ -58,14 +58,23 @@ def test_every_format_and_encoding_gives_the_same_settings(
 
 
 @pytest.mark.parametrize(
-    "name", ["child_nodes_disconnect_s", "health_check_period_s", "health_check_max_retries"]
+    ("name", "words"),
+    [
+        ("timing.child_nodes_disconnect_s=30", "is not a setting; .*; remove it"),
+        ("timing.health_check_max_retries=3", "is not a setting; .*; remove it"),
+        ("postgres.parameters.update_process_title=off", "always on"),
+    ],
 )
-def test_an_ignored_setting_is_accepted_with_one_warning(file: File, name: str) -> None:
-    warnings: list[str] = []
-    path = file(f"timing: {{{name}: 30}}\npostgres: {{nodes: 5}}")
-    assert load(file=path, say=warnings.append).postgres.nodes == 5
-    (line,) = warnings
-    assert line.startswith(f"{path}: timing.{name} is ignored: ")
+def test_a_setting_that_had_no_effect_is_refused(name: str, words: str) -> None:
+    with pytest.raises(UsageError, match=words):
+        load(sets=[name])
+
+
+@pytest.mark.parametrize(("profile", "children"), [("safe", 240), ("fast", 200)])
+def test_only_the_profile_sizes_the_poolers(profile: str, children: int) -> None:
+    slow = ["timing.reconnect_attempts=10", "timing.connect_timeout_s=5", "timing.monitor_interval_s=9"]
+    for more in ([], slow):
+        assert load(sets=[f"timing={profile}", *more]).num_init_children == children
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ha.base.settings import RETIRED, Secrets
+from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from kube_flask.synth import reference
 from kube_flask.synth.settings import Settings, SettingsError, derive
@@ -62,8 +62,6 @@ def test_allow_unsafe_accepts_such_a_value_and_marks_it_unsafe(edge: str) -> Non
     [
         ({"reconnect_attempts": 0}, "is 0; choose 1 to 60"),
         ({"election_rerun_s": 0}, "is 0; choose 1 to 60 seconds"),
-        ({"health_check_period_s": 0}, "is 0; choose 1 to 60 seconds"),
-        ({"health_check_max_retries": -1}, "is -1; choose 0 to 60"),
         ({"pgpool_connect_timeout_ms": 1}, "is 1; choose 100 to 60000 milliseconds"),
     ],
 )
@@ -117,8 +115,7 @@ def test_the_agents_read_a_group_as_it_is_written(group: str) -> None:
             ]
         )
     )
-    in_effect = {name: value for name, value in written[group].items() if f"{group}.{name}" not in RETIRED}
-    assert asdict(getattr(AgentSettings.parse(written, Secrets(), "postgres-0"), group)) == in_effect
+    assert asdict(getattr(AgentSettings.parse(written, Secrets(), "postgres-0"), group)) == written[group]
 
 
 @pytest.mark.parametrize("on", [True, False])
@@ -179,11 +176,11 @@ def test_the_settings_page_is_current() -> None:
     assert PAGE.read_text() == reference.page(), "run `kube-flask settings > docs/reference/settings.md`"
 
 
-def test_every_setting_except_test_only_and_ignored_ones_has_a_description() -> None:
+def test_every_setting_except_test_only_ones_has_a_description() -> None:
     tables = PAGE.read_text().partition("## Presets")[0]
     descriptions = dict(re.findall(r"^\| `([a-z_.]+)` \|.*\| ([^|]*) \|$", tables, re.M))
     assert all(descriptions.values())
-    hidden = ("failpoints.", "timing.allow_unsafe", "timing.health_check_", "timing.child_nodes_disconnect_s")
+    hidden = ("failpoints.", "timing.allow_unsafe")
     names = [name for name, kind in settings_of(Settings).items() if not is_dataclass(kind)]
     names = [name for name in names if not name.startswith(hidden)]
     # A group that several components have gets a row for each of them, and its settings are listed once.

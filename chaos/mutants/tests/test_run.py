@@ -146,7 +146,6 @@ def test_exit_code_is_0_only_if_all_were_killed(words: tuple[Word, ...], expecte
 def test_names_override_the_ci_selection() -> None:
     assert [m.name for m in chosen(["gate-open"], ci=True)] == ["gate-open"]
     assert {m.name for m in chosen([], ci=True)} == {m.name for m in MUTANTS.values() if m.ci}
-    assert chosen(["health-check-off"], ci=False) == []
     assert len(chosen([], ci=False)) == len(MUTANTS)
 
 

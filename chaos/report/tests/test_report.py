@@ -98,8 +98,7 @@ def test_failed_run_exits_with_1_and_previous_is_ignored(
     with History(path) as written:
         for event in failover(1, lost=3):
             written.append(event)
-    assert report(root, arguments_of(str(path), "--out", str(root / "out"), "--previous", "x.json")) == 1
-    assert "--previous has no effect any more" in capsys.readouterr().err
+    assert report(root, arguments_of(str(path), "--out", str(root / "out"))) == 1
 
 
 @pytest.mark.usefixtures("_undrawn")

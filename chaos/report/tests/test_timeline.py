@@ -173,17 +173,6 @@ PING = (
 SHUTDOWN = (
     "pgpool main: === Failover done. shutdown host postgres-1.postgres.kube-flask.svc.cluster.local(5432) ==="
 )
-START = (
-    "ha.node: decision start Bootstrap() from LocalData(present=False, damaged=False) and postgres-1=starting"
-)
-SEEN = (
-    'ha.pool: seen {"truth": null, "view": {"postgres-0": "up primary", "postgres-1": "down standby"},'
-    ' "nodes": {"postgres-0": "unknown timeline 0"}}'
-)
-ATTACH = (
-    'ha.pool WARNING: decision {"at": "2026-11-24T04:32:59Z", "action": "attach", "node": "postgres-1", "rule": 4,'
-    ' "why": "postgres-1 streams and is down in pgpool", "facts": {"view": []}}'
-)
 CUT = 'ha.pool WARNING: decision {"at": "2026'
 
 
@@ -192,13 +181,9 @@ CUT = 'ha.pool WARNING: decision {"at": "2026'
     [
         (PING, "repmgrd WARNING: unable to ping postgres-1", False),
         (SHUTDOWN, "pgpool main: === Failover done. shutdown host postgres-1 ===", True),
-        (START, "ha.node: decision start Bootstrap(); peers postgres-1=starting", True),
-        (SEEN, "pooler agent: sees primary none; pgpool has postgres-0, down postgres-1", False),
-        (ATTACH, "pooler agent: decision attach postgres-1: postgres-1 streams and is down in pgpool", True),
         (CUT, CUT, True),
         (*["WARNING ha.pool: decision attach postgres-1: it streams (rule 7)"] * 2, True),
         (*["ha.pool: postgres-1 is primary of epoch 2; pgpool has no primary"] * 2, False),
-        ('ha.pool: seen {"view": 1}', 'ha.pool: seen {"view": 1}', False),
         ("anything else", "anything else", False),
     ],
 )

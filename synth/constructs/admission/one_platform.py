@@ -1,7 +1,7 @@
 """The admission policy that denies a second kube-flask deployment with the same `name` in a namespace.
 
 Its objects would have the same names and overwrite those of the first. The policy compares an annotation on each object
-with the same annotation on the Namespace. Objects without it, as in releases up to 0.3.0, are allowed.
+with the same annotation on the Namespace. Objects without it are allowed.
 
 The Namespace cannot identify several deployments, because each apply removes the annotations that another one wrote.
 The policy of a named deployment therefore compares each object with its own previous annotation. It covers all

@@ -61,18 +61,15 @@ def add_policy(
     variables: Mapping[str, str] | None = None,
     failure_policy: str = "Fail",
     params: Literal["Namespace", "Pod"] | None = None,
-    namespace_as_params: bool = False,
 ) -> None:
     """Add a policy that denies a request with `message` unless `expression` is true, and its binding.
 
     `expression`, `message` and the values of `only_if` and `variables` are CEL. They can read `params`: the Namespace,
     also in a request for a cluster-scoped object, or each voting instance's Pod in turn. Without one, all is allowed.
-    `namespace_as_params` is the earlier way to write `params="Namespace"`.
 
     Only kinds that the API server always watches are safe as parameters. Its cache of any other built-in kind freezes
     when the last binding is deleted (kubernetes/kubernetes#130887), so a reinstall would be judged by stale objects.
     """
-    params = "Namespace" if namespace_as_params else params
     meta = cluster_metadata(settings, name)
     name = str(meta.name)
     conditions = [k8s.MatchCondition(name=each, expression=text) for each, text in (only_if or {}).items()]

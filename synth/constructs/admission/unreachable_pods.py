@@ -30,7 +30,7 @@ EXPIRY = {
     # CEL has no clock, but the API server has just written the time of this request into managedFields.
     "writes": "dyn(object.metadata).?managedFields.orValue([]).filter(one, has(one.time))"
     ".map(one, timestamp(one.time))",
-    # Agents of releases up to 0.14 set no lastProbeTime, and remove the pod again after the expiry.
+    # Only the agents set lastProbeTime. The kubelet and the node controller leave it empty.
     "renewals": "dyn(oldObject.status).conditions.filter(one, one.type == 'Ready' && one.status != 'True')"
     ".map(one, timestamp(has(one.lastProbeTime) && one.lastProbeTime != null ? one.lastProbeTime : "
     "one.lastTransitionTime))",

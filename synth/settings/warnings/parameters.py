@@ -1,7 +1,4 @@
-"""Warnings for values in `postgres.parameters` that PostgreSQL accepts, but that do not do here what they say.
-
-They are not errors, because settings files of earlier releases may contain them.
-"""
+"""Warnings for values in `postgres.parameters` that PostgreSQL accepts, but that do not do here what they say."""
 
 from __future__ import annotations
 

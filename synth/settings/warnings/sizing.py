@@ -24,7 +24,7 @@ NO_FAILOVER = (
     "the volume; use 3 in production"
 )
 DEFAULT_RESERVED = 20
-"""The agents' default of reserved_connections. Lower values stay valid, because earlier releases needed only 10."""
+"""The agents' default of reserved_connections."""
 
 
 def sizing_notes(settings: Settings, given: Mapping[str, SourcedValue]) -> list[str]:
