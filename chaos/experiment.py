@@ -6,17 +6,20 @@ A workload is one stream of client operations. To heal a fault is to undo it.
 from __future__ import annotations
 
 import difflib
+import os
 import re
+import reprlib
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated, Any, Literal, get_args
 
-import yaml
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, field_validator, model_validator
 
 from kube_flask.chaos.deadlines import DEADLINES
 from kube_flask.chaos.events import PATIENT
+from kube_flask.chaos.yaml_file import read_yaml
+from kube_flask.synth.settings.sources import UsageError
 
 FOLDER = Path(__file__).parent / "experiments"
 SHARE_TESTED = 0.05
@@ -234,16 +237,6 @@ def _seconds(value: Any) -> Any:
     return KNOWN_DEADLINES[value]
 
 
-class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """YAML 1.1 reads the key `on` as true; here only true and false are booleans."""
-
-
-_Loader.yaml_implicit_resolvers = {
-    first: [found for found in resolvers if found[0] != "tag:yaml.org,2002:bool" or first in set("tTfF")]
-    for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
-}
-
-
 def names() -> list[str]:
     """Return the names of the built-in experiments."""
     return sorted(path.stem for path in FOLDER.glob("*.yaml"))
@@ -252,18 +245,18 @@ def names() -> list[str]:
 def load(wanted: str) -> Experiment:
     """Load an experiment from a .yaml path, or a built-in one by name. Raises ExperimentError."""
     path = Path(wanted) if wanted.endswith((".yaml", ".yml")) else FOLDER / f"{wanted}.yaml"
-    try:
-        raw = yaml.load(path.read_text(), _Loader)  # a SafeLoader
-    except FileNotFoundError:
+    if not os.path.exists(path):
         near = difflib.get_close_matches(wanted, names(), 1)
         hint = (
             f"did you mean {near[0]}?"
             if near
             else f"choose one of {', '.join(names())}, or give a .yaml file."
         )
-        raise ExperimentError(f"There is no experiment {wanted}; {hint}") from None
-    except (OSError, UnicodeError, yaml.YAMLError) as error:
-        raise ExperimentError(f"{path} cannot be read as YAML: {' '.join(str(error).split())}.") from error
+        raise ExperimentError(f"There is no experiment {wanted}; {hint}")
+    try:
+        raw = read_yaml(path)
+    except UsageError as error:
+        raise ExperimentError(f"{error}.") from None
     if not isinstance(raw, dict):
         raise ExperimentError(f"{path} must be a mapping with the keys {', '.join(Experiment.model_fields)}.")
     try:
@@ -285,7 +278,7 @@ def _error_message(path: Path, error: ValidationError) -> str:
     if first["type"] == "value_error":
         where = f"{key}: " if key else ""
         return f"{path}: {where}{first['ctx']['error']}.{rest}"
-    is_now = "is missing" if first["type"] == "missing" else f"is {first['input']!r}"
+    is_now = "is missing" if first["type"] == "missing" else f"is {reprlib.repr(first['input'])}"
     return f"{path}: {key} {is_now}, it must be {_expected(first['loc'])}.{rest}"
 
 

@@ -8,11 +8,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
-import yaml
-
 from kube_flask.chaos.faults import network, nodes, pods
 from kube_flask.chaos.faults.control import Control
 from kube_flask.chaos.target import Fault
+from kube_flask.chaos.yaml_file import read_yaml
 
 Aim = Literal["member", "node", "pool", "link", "cluster"]
 Make = Callable[[Control, str, str], Fault]
@@ -79,6 +78,5 @@ def _kind(name: str, how: str, **options: Any) -> FaultKind:
 
 
 KINDS: Mapping[str, FaultKind] = {
-    name: _kind(name, **fields)
-    for name, fields in yaml.safe_load(Path(__file__).with_name("kinds.yaml").read_text()).items()
+    name: _kind(name, **fields) for name, fields in read_yaml(Path(__file__).with_name("kinds.yaml")).items()
 }

@@ -13,11 +13,11 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-import yaml
 from pydantic.dataclasses import dataclass
 
 from kube_flask.chaos.checkers.verdict import CHECKERS, RESTORED
 from kube_flask.chaos.experiment import Experiment, load
+from kube_flask.chaos.yaml_file import read_yaml
 
 Document = dict[str, Any]
 Change = Mapping[str, Any]
@@ -131,7 +131,4 @@ def experiment_of(mutant: Mutant) -> Experiment:
     return load(str(HERE / "experiments" / f"{mutant.experiment}.yaml"))
 
 
-MUTANTS = {
-    name: Mutant(name=name, **fields)
-    for name, fields in yaml.safe_load((HERE / "table.yaml").read_text()).items()
-}
+MUTANTS = {name: Mutant(name=name, **fields) for name, fields in read_yaml(HERE / "table.yaml").items()}

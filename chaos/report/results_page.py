@@ -13,7 +13,6 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-import yaml
 from pydantic.dataclasses import dataclass
 
 from kube_flask.chaos.checkers.gaps import STEPS
@@ -37,6 +36,7 @@ from kube_flask.chaos.report.results import (
     summarise,
     unique,
 )
+from kube_flask.chaos.yaml_file import read_yaml
 
 BUILD, LINES = Path("build", "chaos"), Path("results", "results.jsonl")
 """The folder of recorded runs and the committed results file, relative to the repository."""
@@ -72,7 +72,7 @@ class Promise:
 
 def known() -> list[Promise]:
     """Load the promises of chaos/report/promises.yaml, in order."""
-    return [Promise(**raw) for raw in yaml.safe_load(FILE.read_text())]
+    return [Promise(**raw) for raw in read_yaml(FILE)]
 
 
 def by_release(results: Iterable[Result], experiments: Mapping[str, Experiment]) -> list[Measured]:

@@ -114,7 +114,7 @@ def test_validation_error_names_the_key_and_the_expected_value(
 
 def test_invalid_yaml_is_reported_with_the_file_name(tmp_path: Path) -> None:
     (tmp_path / "x.yaml").write_text("faults: [")
-    with pytest.raises(ExperimentError, match=r"x\.yaml cannot be read as YAML"):
+    with pytest.raises(ExperimentError, match=r"x\.yaml: is not valid YAML at line 1"):
         load(str(tmp_path / "x.yaml"))
 
 

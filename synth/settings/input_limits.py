@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -27,28 +26,28 @@ MAX_VALUES = 50_000
 MAX_NAMESPACES = 100
 """The most namespaces that get copies of Secrets. Each adds objects to dist/, and requests to the primary's checks."""
 
-TOO_LARGE = "is larger than 1 MiB, the limit for settings; check that it is the right file"
+TOO_LARGE = "is larger than 1 MiB; check that it is the right file"
 TOO_DEEP = f"is nested too deeply; the limit is {MAX_DEPTH} levels"
 TOO_MANY = f"has too many keys and values; the limit is {MAX_VALUES:,}, with YAML aliases expanded"
 TOO_MUCH_TEXT = "has too much text; the limit is 1 MiB, with YAML aliases expanded"
-SURROGATE = re.compile("[\ud800-\udfff]")
 
 
 def within_limits(tree: Any) -> Any:
     """Return a copy made of dicts and lists that share nothing. Raises UsageError if it exceeds a limit."""
-    values = characters = 0
+    values = size = 0
 
     def copy(value: Any, depth: int) -> Any:
-        nonlocal values, characters
+        nonlocal values, size
         values += 1
         if values > MAX_VALUES:
             raise UsageError(TOO_MANY)
         if isinstance(value, str):
-            characters += len(value)
-            if characters > MAX_BYTES:
+            try:
+                size += len(value.encode())
+            except UnicodeEncodeError:
+                raise UsageError(f"{value!r} is not valid Unicode; write it in UTF-8") from None
+            if size > MAX_BYTES:
                 raise UsageError(TOO_MUCH_TEXT)
-            if SURROGATE.search(value):
-                raise UsageError(f"{value!r} is not valid Unicode; write it in UTF-8")
         if not isinstance(value, Mapping | list | tuple):
             return value
         if depth > MAX_DEPTH:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -10,8 +9,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict, is_dataclass, replace
 from pathlib import Path
 from typing import Any
-
-import yaml
 
 from kube_flask.synth.settings import Pgpool, Settings, SettingsError, derive
 from kube_flask.synth.settings.all_errors import MAX_ERRORS, combined, errors_of
@@ -30,7 +27,7 @@ from kube_flask.synth.settings.dotted_names import (
     settings_of,
     type_of,
 )
-from kube_flask.synth.settings.files import parse_yaml, read, without_spelling
+from kube_flask.synth.settings.files import read
 from kube_flask.synth.settings.hints import why_foreign
 from kube_flask.synth.settings.implied_defaults import with_implied_defaults
 from kube_flask.synth.settings.input_limits import within_limits
@@ -45,6 +42,7 @@ from kube_flask.synth.settings.sources import (
     UsageError,
     to_stderr,
 )
+from kube_flask.synth.settings.spellings import canonical, canonical_choice
 from kube_flask.synth.settings.timing import MIN_MONITOR_INTERVAL_S
 from kube_flask.synth.settings.unused_backup_settings import without_unused_backup_settings
 from kube_flask.synth.settings.warnings.access import access_notes
@@ -53,6 +51,7 @@ from kube_flask.synth.settings.warnings.backup import backup_notes
 from kube_flask.synth.settings.warnings.exposure import exposure_notes
 from kube_flask.synth.settings.warnings.patches import patch_notes
 from kube_flask.synth.settings.warnings.sizing import sizing_notes
+from kube_flask.synth.settings.yaml_loader import parse_document, without_spelling
 
 __all__ = ["UsageError", "first_error", "from_mapping", "load", "meaning", "settings_of"]
 
@@ -193,7 +192,9 @@ def _warn_of_short_monitor_interval(
 
 def _preset(files: Mapping[str, Mapping[str, Any]]) -> str:
     """Return the preset of the last file that names one, or an empty string."""
-    named = [(source, raw["preset"]) for source, raw in files.items() if "preset" in raw]
+    named = [
+        (source, canonical_choice(raw["preset"], PRESETS)) for source, raw in files.items() if "preset" in raw
+    ]
     for source, one in named:
         if not isinstance(one, str) or one not in PRESETS:
             raise UsageError(f"{source}: preset is {one!r}; write {' or '.join(sorted(PRESETS))}")
@@ -312,11 +313,12 @@ def _expand(name: str, given: SourcedValue) -> dict[str, SourcedValue]:
         why = f"is {typed}, which YAML reads as the octal number {given.value}; remove the leading zero"
         raise UsageError(f"{given.source}: {name} {why}")
     if not is_dataclass(kind) or given.value == {}:
-        return {name: given}
+        return {name: replace(given, value=canonical(given.value, kind))}
     shorthand: tuple[str, ...] = getattr(kind, "SHORTHAND", ())
     if not shorthand:
         names = ", ".join(f"{name}.{one}" for one in settings_of(typing.cast(Any, kind)) if "." not in one)
         raise UsageError(f"{given.source}: {name} is a group of settings; give {names}")
+    given = replace(given, value=canonical(given.value, settings_of(kind)[shorthand[0]]))
     return {f"{name}.{field}": given for field in shorthand}
 
 
@@ -334,15 +336,10 @@ def _flag(text: str) -> Any:
 
 
 def _parse_flag_value(kind: Any, text: str) -> Any:
-    """Convert the text of a `--set` value to a number, boolean, list or map if the setting has that type."""
+    """Convert the text of a `--set` value to a list or map if the setting has that type."""
     origin = typing.get_origin(kind)
     if origin is tuple and not text.startswith("["):
         return [part.strip() for part in text.split(",") if part.strip()]
-    try:
-        if origin in (tuple, dict) and text.startswith(("[", "{")):
-            return parse_yaml(text)
-        return json.loads(text) if kind in (int, int | None, bool) else text
-    except UsageError:
-        raise
-    except (ValueError, RecursionError, yaml.YAMLError):
-        return text
+    if origin in (tuple, dict) and text.startswith(("[", "{")):
+        return parse_document(text)
+    return None if kind == int | None and text == "null" else text

@@ -34,7 +34,7 @@ def test_unknown_names_invalid_values_and_conflicts_are_reported_together():
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        ("backup: {kind: S3, bucket: shop, region: eu-west-1}", "backup.kind"),
+        ("backup: {kind: aws, bucket: shop, region: eu-west-1}", "backup.kind"),
         ("backup: {kind: gcs, buckett: shop}", "backup.buckett"),
         ("postgres: {nodes: one}\npgpool: {replicas: 1}", "postgres.nodes"),
         ("databases: {shop: {locale: x}}\nroles: {report: {databases: [shop]}}", "databases.shop.locale"),

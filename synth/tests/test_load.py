@@ -41,7 +41,7 @@ def test_a_partly_configured_group_keeps_its_other_values(file: File) -> None:
     assert given.postgres.resources.memory == load("kind").postgres.resources.memory
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize(
     ("name", "text"),
     [
@@ -50,11 +50,54 @@ def test_a_partly_configured_group_keeps_its_other_values(file: File) -> None:
         ("a.toml", "[postgres]\r\nnodes = 5 # fünf\r\n"),
     ],
 )
-def test_every_format_and_encoding_gives_the_same_settings(
+def test_every_format_is_read_in_the_encodings_that_it_allows(
     tmp_path: Path, name: str, text: str, encoding: str
 ) -> None:
     (tmp_path / name).write_bytes(text.encode(encoding))
-    assert load(file=tmp_path / name).postgres.nodes == 5
+    if (name, encoding) == ("a.toml", "utf-16"):
+        with pytest.raises(UsageError, match="save it as UTF-8"):
+            load(file=tmp_path / name)
+    else:
+        assert load(file=tmp_path / name).postgres.nodes == 5
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16-le"])
+def test_another_encoding_is_refused_with_the_cause(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "a.yaml").write_bytes("# fünf\npostgres: {nodes: 5}".encode(encoding))
+    with pytest.raises(UsageError, match="save it as UTF-8"):
+        load(file=tmp_path / "a.yaml")
+
+
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        ("zones: HARD\nmin_zones: '3'", "zones: hard\nmin_zones: 3"),
+        ("preset: GKE\ntiming: Fast", "preset: gke\ntiming: fast"),
+        ("postgres: {nodes: '1', readers: '2'}", "postgres: {nodes: 1, readers: 2}"),
+        (
+            "pgpool: {node_local: 'True', service_type: nodeport}",
+            "pgpool: {node_local: true, service_type: NodePort}",
+        ),
+        ("cluster_scoped: 'no'", "cluster_scoped: false"),
+        (
+            "databases: {a: }\nroles: {b: {access: {a: READ}}}",
+            "databases: {a: }\nroles: {b: {access: {a: read}}}",
+        ),
+        (
+            "postgres: {pods: {tolerations: [{key: A, operator: exists, effect: noexecute, tolerationSeconds: '9'}]}}",
+            "postgres: {pods: {tolerations: [{key: A, operator: Exists, effect: NoExecute, tolerationSeconds: 9}]}}",
+        ),
+        ("---\nzones: hard # a\u00a0: b:\u00a0c\n---\n", "zones: hard"),
+    ],
+)
+def test_an_unambiguous_spelling_is_accepted(file: File, written: str, meant: str) -> None:
+    assert load(file=file(written)) == load(file=file(meant)) != Settings()
+
+
+def test_text_keeps_its_spelling(file: File) -> None:
+    annotations = {"a": "TRUE", "b": "3", "c": "10\u00a0GB"}
+    text = "postgres: {pods: {annotations: {a: 'TRUE', b: '3', c: 10\u00a0GB}}}"
+    assert load(file=file(text)).postgres.pods.annotations == annotations
 
 
 @pytest.mark.parametrize(
@@ -150,7 +193,7 @@ INVALID = {
     "colour: red": "valid settings are namespace, ",
     "postgres: {nodes: 4}": "postgres.nodes is 4; a quorum needs an odd number: choose 1, 3 or 5",
     "postgres: {nodes: 2}": "choose 1, 3 or 5",
-    "postgres: {nodes: '3'}": "postgres.nodes is '3'; write a whole number",
+    "postgres: {nodes: '03'}": "postgres.nodes is '03'; write a whole number",
     "postgres: {nodes: 3.0}": "write a whole number",
     "postgres: {nodes: true}": "write a whole number",
     "postgres: {nodes: }": "postgres.nodes has no value; write one, or remove the line",
@@ -177,9 +220,8 @@ INVALID = {
     "postgres: {pods: {annotations: {example.org/cost: 00420}}}": "is 00420, which YAML reads as the number 272; put",
     "images: {tag: {postgres: 2026-12-21}}": "images.tag.postgres is 2026-12-21, which YAML reads as a date; put it in",
     "databases: {no: {}}": 'YAML reads `no` as false (line 1); write "no"',
-    "images:\n  registry:\u00a0host/db": (
-        "line 2 has a no-break space after `registry:`; replace it with a normal space"
-    ),
+    "images:\n  registry:\u00a0host/db": ("line 2 has a no-break space"),
+    "images:\n\u00a0\u00a0registry: host/db": "line 2 has a no-break space",
     "postgres: {parameters: {statement_timeout: 1:30}}": "statement_timeout is '1:30'; write 90s",
     "postgres: {parameters: {max_wal_size: 50GB}}": "max_wal_size is 50GB, which does not fit storage.size",
     "secret: db-shop\ndatabases: {shop: {}}": "secret results in the Secret db-shop, which belongs to the role shop",
@@ -214,10 +256,10 @@ INVALID = {
     "todo: {replicas: 2}\ntodo: {workers: 3}": "'todo' is given twice (line 2); keep one",
     "todo: {replicas: 2, replicas: 3}": "'replicas' is given twice",
     "- a": "contains a list, not a mapping; write settings such as",
-    "a: [": "is not valid YAML, TOML or JSON",
-    "a: 1\n---\nb: 2": "is not valid YAML, TOML or JSON",
+    "a: [": "is not valid YAML at line 1, column 5",
+    "a: 1\n---\nb: 2": "has 2 YAML documents",
     "1: 2": "the key 1 is not a string; put it in quotes",
-    "? {a: 1}\n: 2": "is not valid YAML, TOML or JSON",
+    "? {a: 1}\n: 2": "found unhashable key",
 }
 
 
@@ -240,7 +282,7 @@ def test_an_invalid_file_is_rejected_with_a_one_line_message(file: File, text: s
         ("postgres.nodes=many", "--set: postgres.nodes is 'many'; write a whole number"),
         ("=3", "--set:  is not a setting"),
         ("failpoints.gate_open=true", "--set: failpoints.gate_open disables a safety mechanism"),
-        ("failpoints.gate_open=yes", "--set: failpoints.gate_open is 'yes'; write true or false"),
+        ("failpoints.gate_open=maybe", "--set: failpoints.gate_open is 'maybe'; write true or false"),
         ("postgres=3", "--set: postgres is a group of settings"),
     ],
 )

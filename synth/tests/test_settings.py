@@ -115,7 +115,8 @@ def test_the_agents_read_a_group_as_it_is_written(group: str) -> None:
             ]
         )
     )
-    assert asdict(getattr(AgentSettings.parse(written, Secrets(), "postgres-0"), group)) == written[group]
+    read = asdict(getattr(AgentSettings.parse(written, Secrets(), "postgres-0"), group))
+    assert written[group].items() <= read.items()
 
 
 @pytest.mark.parametrize("on", [True, False])

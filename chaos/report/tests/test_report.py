@@ -91,9 +91,7 @@ def test_bad_input_gives_a_one_line_error(root: Path, capsys: pytest.CaptureFixt
 
 
 @pytest.mark.usefixtures("_undrawn")
-def test_failed_run_exits_with_1_and_previous_is_ignored(
-    root: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_failed_run_exits_with_1(root: Path) -> None:
     path = root / "two.jsonl"
     with History(path) as written:
         for event in failover(1, lost=3):

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-import yaml
+from yaml.reader import Reader, ReaderError
 
 from kube_flask.commands.import_.values import items, mapping, merged
-from kube_flask.synth.settings.files import NO_BREAK_SPACE, LimitedLoader, read_text
-from kube_flask.synth.settings.input_limits import TOO_DEEP
+from kube_flask.synth.settings import yaml_loader
+from kube_flask.synth.settings.files import read_bytes
 from kube_flask.synth.settings.sources import UsageError
 
 __all__ = ["is_object", "parse_documents", "parse_values", "read_content", "read_documents"]
@@ -18,14 +18,14 @@ __all__ = ["is_object", "parse_documents", "parse_values", "read_content", "read
 
 def read_content(file: Path) -> str:
     """Return the text of a file. Raises UsageError."""
+    data = read_bytes(file)
     try:
-        return read_text(file)
-    except OSError as error:
-        raise UsageError(f"{file}: cannot be read ({error.strerror})") from None
-    except UnicodeDecodeError:
-        raise UsageError(f"{file}: is not text in UTF-8 or UTF-16; save it as UTF-8") from None
-    except UsageError as error:
-        raise UsageError(f"{file}: {error}") from None
+        # YAML may be in UTF-16, which `helm get values > FILE` writes in Windows PowerShell.
+        return data.decode(Reader(data).encoding).removeprefix("\N{BYTE ORDER MARK}")  # type: ignore[arg-type]
+    except ReaderError as error:
+        raise UsageError(
+            f"{file}: {yaml_loader.NOT_UTF8} ({error.reason}, at position {error.position})"
+        ) from None
 
 
 def read_documents(file: Path, *, opens_lists: bool = True) -> list[Mapping[Any, Any]]:
@@ -48,27 +48,13 @@ def is_object(document: Mapping[Any, Any]) -> bool:
 
 def parse_documents(content: str, origin: str) -> list[Mapping[Any, Any]]:
     """Return the YAML documents of a text. Raises UsageError."""
-    if match := NO_BREAK_SPACE.search(content):
-        line = content.count("\n", 0, match.end()) + 1
-        raise UsageError(f"{origin}: line {line} has a no-break space after its key; write a normal space")
+    # `helm get values` prints a heading, which would be read as a key.
+    content = content.removeprefix("USER-SUPPLIED VALUES:").removeprefix("COMPUTED VALUES:")
     try:
-        # `helm get values` prints a heading, which would be read as a key.
-        content = content.removeprefix("USER-SUPPLIED VALUES:").removeprefix("COMPUTED VALUES:")
-        found = [one for one in yaml.load_all(content, LimitedLoader) if one is not None]
+        found = yaml_loader.parse_documents(content, yaml_loader.LimitedLoader)
     except UsageError as error:
-        raise UsageError(f"{origin}: {error}") from None
-    except RecursionError:
-        raise UsageError(f"{origin}: {TOO_DEEP}") from None
-    except (yaml.YAMLError, ValueError, LookupError, AttributeError) as error:
-        mark = getattr(error, "problem_mark", None)
-        place = f" at line {mark.line + 1}, column {mark.column + 1}" if mark else ""
-        raise UsageError(f"{origin}: is not valid YAML{place}{_advice(content, mark)}") from None
+        advice = "; if it is a template, render it first" if "{{" in content else ""
+        raise UsageError(f"{origin}: {error}{advice}") from None
     if not all(isinstance(one, dict) for one in found):
         raise UsageError(f"{origin}: contains a list or a text, not Helm values")
     return found
-
-
-def _advice(content: str, mark: yaml.Mark | None) -> str:
-    character = content[mark.index : mark.index + 1] if mark else ""
-    known = {"\t": "; indent with spaces instead of tabs", "`": "; remove the ``` lines"}
-    return known.get(character, "; if it is a template, render it first" if "{{" in content else "")

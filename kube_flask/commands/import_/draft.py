@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from kube_flask.commands.import_.release import Release
 from kube_flask.commands.import_.values import at, merged, nested, text
-from kube_flask.synth.settings.files import without_spelling
+from kube_flask.synth.settings.yaml_loader import without_spelling
 
 __all__ = ["Draft", "Entry", "Remark", "Verdict", "may_be_secret"]
 

@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 from yaml import MappingNode, Node, ScalarNode, SequenceNode
 
-from kube_flask.synth.settings.files import LimitedLoader
+from kube_flask.synth.settings.yaml_loader import LimitedLoader
 
 __all__ = ["Change", "ValuesDumper", "documents", "edited", "node_at", "node_of", "under"]
 
