@@ -3,7 +3,7 @@
 import shlex
 import subprocess
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from kube_flask.base.kubectl import EXEC_EXIT_NOTICE
@@ -15,9 +15,18 @@ FALLBACK = "falling back to the backup "
 
 
 class PodProgram:
-    """A running command, which is killed after `timeout_s`. The last line on its stderr is its error message."""
+    """A running command, which is killed after `timeout_s`. The last line on its stderr is its error message.
 
-    def __init__(self, command: Sequence[str], shell: Shell, timeout_s: float) -> None:
+    `on_line` receives each line of its stderr, which otherwise goes to the log.
+    """
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        shell: Shell,
+        timeout_s: float,
+        on_line: Callable[[str], None] | None = None,
+    ) -> None:
         shell.note(f"$ {shlex.join(command)}")
         pipe = subprocess.PIPE
         # In its own session, so that Ctrl-C reaches only this process, which then cleans up in order.
@@ -30,7 +39,7 @@ class PodProgram:
         self.last_line = ""
         self.fallbacks: list[str] = []
         """The lines in which a restore says that it takes an earlier backup."""
-        self._shell, self._timed_out = shell, ""
+        self._on_line, self._timed_out = on_line or shell.note, ""
         self._reader = threading.Thread(target=self._read_progress, daemon=True)
         self._reader.start()
         self._timer = threading.Timer(timeout_s, self._time_out, (timeout_s,))
@@ -71,4 +80,4 @@ class PodProgram:
                     self.last_line = line
                     if line.startswith(FALLBACK):
                         self.fallbacks.append(line)
-                    self._shell.note(line)
+                    self._on_line(line)

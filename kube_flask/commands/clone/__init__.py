@@ -1,0 +1,1 @@
+"""`kube-flask clone`: makes or refreshes a staging copy from an installation's backups."""
