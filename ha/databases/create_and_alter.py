@@ -34,15 +34,18 @@ from ha.databases.pending_statements import (
     lost,
     refused,
     renames,
+    unfinished,
 )
 from ha.databases.platform_passwords import CLIENTS_S, new_verifier
 from ha.databases.platform_tables import APPLIED
+from ha.databases.progress import Progress
 from ha.databases.reserved_names import BY_CREATOR
 from ha.databases.role_attributes import ADOPT, adoptable, attribute_changes, leftovers
 from ha.databases.role_secrets import Problems, RoleSecrets
 from ha.databases.secret_copies import SecretCopies, copy_records, former_copies
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
+from ha.status.model import Pending
 
 __all__ = ["Databases"]
 
@@ -77,7 +80,8 @@ SELECT (SELECT json_object_agg(rolname, json_build_array(oid::bigint, rolpasswor
        (SELECT json_object_agg(datname, json_build_array(oid::bigint, pg_get_userbyid(datdba),
             coalesce(to_jsonb(d) ->> 'datlocale', datcollate), d.xmin::text,
             ARRAY(SELECT pg_get_userbyid(grantee) FROM aclexplode(datacl)
-                WHERE privilege_type = 'CONNECT' AND grantee NOT IN (0, datdba))))
+                WHERE privilege_type = 'CONNECT' AND grantee NOT IN (0, datdba)),
+            NOT datallowconn AND datconnlimit = 0))
         FROM pg_database d),
        (SELECT json_agg(json_build_array(kind, name, part, object::bigint, said)) FROM kube_flask.applied)
 """
@@ -157,6 +161,7 @@ class Databases:
         self._failed: dict[Item, Failure] = {}
         self._problems, self._abandoned = Problems(), Problems()
         self._dumped: set[str] = set()
+        self._progress = Progress()
         self.own_trouble = ""
         """The reason why the platform's own roles may lack a privilege or a password, or "" if there is none."""
         self.begins = threading.Event()
@@ -169,6 +174,11 @@ class Databases:
             return ()
         of_secrets = *self._secrets.problems.lines, *self.copies.problems.lines
         return (*filter(None, [self.own_trouble]), *self._abandoned.lines, *of_secrets, *self._problems.lines)
+
+    @property
+    def pending(self) -> Pending | None:
+        """What this primary has yet to do; None if it is not primary, or has not read the catalog yet."""
+        return self._progress.pending
 
     def passwords(self) -> dict[str, str]:
         """Return the known passwords of the declared roles."""
@@ -204,6 +214,7 @@ class Databases:
         if leads != self._leads:
             self._leads, self._wanted, self._lost = leads, None, {}
             self._leads_since, self._watch = time.monotonic(), AccessWatch(self._session)
+            self._settled, self._progress = None, Progress()
             self.close()
             self.begins.set()
         if leads is None:
@@ -249,11 +260,12 @@ class Databases:
             may_be_outdated = not is_current and any(Item(DECLARED, name) in seen.applied for name in deleted)
             if may_be_outdated or (declared.is_default and deleted):
                 self._problems.now({"settings": UNREADABLE if declared.is_default else UNCONFIRMED})
-                self._settled = None
+                self._settled, self._progress = None, Progress()
                 return
             if number == 0:
                 self._watch.check(session, seen, declared.databases, moving)
             if (declared, passwords, seen, moving) == self._settled and not self._watch.stale:
+                self._progress.end(declared)
                 return
             restoring = self._restoring(lost(seen))
             ours, our_passwords, foreign = adoptable(declared, passwords, seen)
@@ -263,6 +275,7 @@ class Databases:
             steps += [step for step in access if _may_run(step, restoring)]
             steps = renames(seen) or steps
             self._settled = None if steps or restoring else (declared, passwords, seen, moving)
+            self._progress.begin(unfinished(steps, seen) - self._failed.keys())
             if not [step for step in steps if self._is_done(session, step, seen)]:
                 break
         left = {step.item for step in steps}
@@ -276,6 +289,11 @@ class Databases:
         }
         kept = leftovers(ours, seen) | left_behind(declared, ours.databases, seen)
         self._problems.now(refused(ours, seen) | foreign | kept | left_out | failures)
+        self._progress.without_secret = sum(
+            role.login and name not in passwords and name in seen.roles and not seen.roles[name].verifier
+            for name, role in ours.roles.items()
+        )
+        self._progress.end(declared, unfinished(steps, seen) - self._failed.keys())
 
     def _restoring(self, missing: Collection[Item]) -> set[Item]:
         now = time.monotonic()
@@ -299,6 +317,7 @@ class Databases:
             self._failed[step.item] = Failure(_why(step, error), times, again_at)
             return False
         self._failed.pop(step.item, None)
+        self._progress.advance(step.item)
         return True
 
     def _is_in_grace_period(self, session: Session, step: Change, seen: Catalog) -> bool:

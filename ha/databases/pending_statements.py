@@ -9,7 +9,7 @@ settings give it is not recorded as the agent's, and so is never revoked, unless
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, NamedTuple
@@ -34,6 +34,7 @@ __all__ = [
     "refused",
     "renames",
     "twin",
+    "unfinished",
 ]
 
 LOCALE = "en_US.UTF-8"
@@ -45,11 +46,29 @@ BY_CODE_POINT = CREATE_DATABASE + "LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF
 IMPORT = "SELECT pg_import_system_collations('pg_catalog')"
 """Imports the system's collations, which the template databases may not have yet."""
 CLOSE = "REVOKE CONNECT ON DATABASE {} FROM PUBLIC"
+SEALED = " ALLOW_CONNECTIONS false CONNECTION LIMIT 0"
+"""A database is created like this, because PUBLIC may connect to a new one, and CREATE DATABASE commits by itself.
+
+One of the options would do. Both together tell a creation that was interrupted from a database that a user has closed.
+"""
+UNSEAL = "ALTER DATABASE {} ALLOW_CONNECTIONS true CONNECTION LIMIT -1"
 REVOKE_CONNECT = "REVOKE CONNECT ON DATABASE {} FROM {}"
 TODO = "todo"
 RENAMED = {"role": "renamed role", "database": "renamed database"}
 """The kinds of item for an object that was applied under another name."""
 OF_ROLE = ("role", "password", "member", "twin", "attribute", "declared", RENAMED["role"])
+NEEDED = (
+    "role",
+    "password",
+    "member",
+    "twin",
+    "attribute",
+    "database",
+    "user",
+    "extension",
+    "access",
+    "grants",
+)
 fits = lru_cache(maxsize=1024)(fits_verifier)
 """`fits_verifier` with a cache. The same passwords are checked every few seconds, and a check takes milliseconds."""
 
@@ -100,6 +119,7 @@ class DatabaseFacts:
     """A database as it is in the catalog.
 
     `version` changes with each ALTER DATABASE, GRANT and REVOKE on it. `grantees` have CONNECT, and do not own it.
+    `is_sealed`: it has the options of SEALED.
     """
 
     oid: int
@@ -107,6 +127,7 @@ class DatabaseFacts:
     locale: str = LOCALE
     version: str = ""
     grantees: Collection[str] = ()
+    is_sealed: bool = False
 
 
 Spec = Mapping[str, Any]
@@ -201,6 +222,21 @@ def due(
             steps += _users(name, users, seen)
             steps += _extensions(name, database, seen)
     return steps
+
+
+def unfinished(steps: Iterable[Change], seen: Catalog) -> set[Item]:
+    """Return the items among these changes without which a declared role cannot use its databases.
+
+    A new password does not count, because the former one works until then. Nor do privileges on new tables.
+    """
+    return {
+        step.item
+        for step in steps
+        if step.said is not None
+        and step.item.kind in NEEDED
+        and (step.item.kind != "password" or seen.roles[step.item.name].verifier is None)
+        and (step.item.kind != "grants" or seen.before(step.item) is None)
+    }
 
 
 def refused(declared: Declared, seen: Catalog) -> dict[str, str]:
@@ -310,7 +346,10 @@ def _database(name: str, database: Database, users: Collection[str], seen: Catal
     item, there = Item("database", name), seen.databases.get(name)
     before, spec = seen.before(item), {"owner": database.owner}
     if there is None:
-        yield Change(item, spec, _creation(name, database))
+        yield Change(item, spec, (_creation(name, database), *_opening(name)))
+    elif there.is_sealed and before is None:
+        # The record has the present owner, so that the next pass applies one that has changed since.
+        yield Change(item, {"owner": there.owner}, _opening(name))
     elif spec != before:
         statements = []
         if there.owner != database.owner and not (name == TODO and before is None):
@@ -321,11 +360,14 @@ def _database(name: str, database: Database, users: Collection[str], seen: Catal
         yield Change(item, spec, tuple(statements))
 
 
-def _creation(name: str, database: Database) -> tuple[Statement, ...]:
-    names, collations = (name, database.owner), Statement(IMPORT, database=name)
+def _creation(name: str, database: Database) -> Statement:
     if name == TODO and not database.locale:
-        return Statement(BY_CODE_POINT, names), collations, Statement(CLOSE, (name,))
-    return Statement(WITH_LOCALE, names, (database.locale or LOCALE,)), collations
+        return Statement(BY_CODE_POINT + SEALED, (name, database.owner))
+    return Statement(WITH_LOCALE + SEALED, (name, database.owner), (database.locale or LOCALE,))
+
+
+def _opening(name: str) -> tuple[Statement, ...]:
+    return Statement(CLOSE, (name,)), Statement(UNSEAL, (name,)), Statement(IMPORT, database=name)
 
 
 def _users(name: str, users: Collection[str], seen: Catalog) -> Iterator[Change]:

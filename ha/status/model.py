@@ -100,7 +100,7 @@ class Pending:
     """What the primary has yet to do before the declared roles can use their databases.
 
     Attributes:
-        settings: the SHA-256 of the databases.json that this is about.
+        settings: the SHA-256 of the last databases.json for which the agent has finished a run.
         count: the number of roles and databases that the agent is working on. `first` names a few.
         without_secret: the number of roles that have no password because the agent cannot read their Secrets.
 

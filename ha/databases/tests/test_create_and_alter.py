@@ -252,3 +252,57 @@ def test_a_move_that_is_removed_before_its_switch_stays_closed_and_is_reported(w
     assert warnings("following") == ["database shop"]
     assert "not permitted to log in" in world.lets_in("shop", "s1", "shop")
     assert warnings("switched") == []
+
+
+def observe_statements(monkeypatch: pytest.MonkeyPatch, observe) -> None:
+    run = databases._run
+
+    def observed(session, statement):
+        run(session, statement)
+        observe(statement.text)
+
+    monkeypatch.setattr(databases, "_run", observed)
+
+
+SHOP = Declared({"shop": Database("shop")}, {"shop": Role("db-shop"), ODD: Role("db-odd")}, {})
+
+
+def test_a_new_database_is_pending_and_never_open_to_other_roles(world: World, monkeypatch) -> None:
+    world.follow(replace(SHOP, databases={}))
+    seen = []
+    observe_statements(
+        monkeypatch, lambda _: seen.append((world.lets_in(ODD, ODD, "shop"), world.databases.pending.first))
+    )
+    world.follow(SHOP)
+    assert seen
+    assert all(answer != "yes" and pending == ("database shop",) for answer, pending in seen)
+    assert (world.lets_in("shop", "s1", "shop"), world.databases.pending.count) == ("yes", 0)
+
+
+def test_an_interrupted_creation_is_finished(world: World, monkeypatch) -> None:
+    def crash(text: str) -> None:
+        if text.startswith("CREATE DATABASE"):
+            raise SystemExit
+
+    observe_statements(monkeypatch, crash)
+    with pytest.raises(SystemExit):
+        world.follow(SHOP)
+    world.follow()
+    assert world.lets_in("shop", "s1", "shop") == "yes"
+    assert "permission denied" in world.lets_in(ODD, ODD, "shop")
+
+
+def test_a_database_that_a_user_has_closed_stays_closed(world: World) -> None:
+    world.query("CREATE DATABASE shop CONNECTION LIMIT 0")
+    world.follow(SHOP)
+    assert "too many connections" in world.lets_in("shop", "s1", "shop")
+
+
+def test_a_missing_secret_is_counted_and_a_failure_is_not_pending(world: World) -> None:
+    assert world.databases.pending is None
+    world.say(shop="")
+    world.follow()
+    assert (world.databases.pending.count, world.databases.pending.without_secret) == (0, 1)
+    world.say(shop="s1")
+    world.follow()
+    assert (world.databases.pending.count, world.databases.pending.without_secret) == (0, 0)

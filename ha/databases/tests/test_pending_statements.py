@@ -71,7 +71,10 @@ def test_new_objects_are_created_in_dependency_order() -> None:
     assert [step.item.name for step in steps if step.password] == ["shop", "report"]
     assert said(steps) == [
         "GRANT pg_monitor TO report",
-        "CREATE DATABASE shop OWNER shop TEMPLATE template0 LOCALE_PROVIDER libc LOCALE de_DE.UTF-8",
+        "CREATE DATABASE shop OWNER shop TEMPLATE template0 LOCALE_PROVIDER libc LOCALE de_DE.UTF-8"
+        " ALLOW_CONNECTIONS false CONNECTION LIMIT 0",
+        "REVOKE CONNECT ON DATABASE shop FROM PUBLIC",
+        "ALTER DATABASE shop ALLOW_CONNECTIONS true CONNECTION LIMIT -1",
         "SELECT pg_import_system_collations('pg_catalog')",
     ]
     assert said(due(SHOP, PASSWORDS, THERE)) == [
@@ -187,8 +190,8 @@ def test_an_older_releases_todo_database_is_left_unchanged() -> None:
     assert said(due(TODO, {"todo": "plain"}, seen)) == ["GRANT CONNECT ON DATABASE todo TO todo"]
     assert due(Declared({}, {}, {}), {"todo": "plain"}, seen) == []
     first = said(due(TODO, {"todo": "plain"}, Catalog({"todo": RoleFacts(10, PLAIN)}, {})))
-    assert first[0].endswith("LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8'")
-    assert first[-1] == "REVOKE CONNECT ON DATABASE todo FROM PUBLIC"
+    assert "LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8'" in first[0]
+    assert first[1] == "REVOKE CONNECT ON DATABASE todo FROM PUBLIC"
 
 
 @pytest.mark.parametrize(

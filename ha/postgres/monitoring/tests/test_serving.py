@@ -8,7 +8,9 @@ import pytest
 
 from ha.pgpool.tests.test_api import SETTINGS
 from ha.postgres.monitoring import serving
+from ha.postgres.monitoring.early_warnings import STOP_AGE
 from ha.postgres.monitoring.serving import Cause, PrimaryCheck, Verdict, patiently
+from ha.postgres.monitoring.tests.test_early_warnings import aged
 from ha.postgres.sessions.platform_sessions import AGENT, SUPERUSER_PARAMETERS
 from ha.tests.local_postgres import await_row, local_postgres, rows
 
@@ -119,3 +121,22 @@ def test_only_a_lasting_failure_counts(failures, cause, monkeypatch):
     monkeypatch.setattr(serving, "AGAIN_S", 0.001)
     verdicts = (Verdict(Cause.FULL if attempt < failures else None) for attempt in range(10**6))
     assert patiently(verdicts.__next__).start()(serving.time.monotonic() + 60).cause is cause
+
+
+def test_the_check_takes_no_transaction_id_far_from_a_wraparound(server):
+    before = server.query("SELECT pg_snapshot_xmax(pg_current_snapshot())::text")
+    assert checker(server).run().cause is None
+    assert server.query("SELECT pg_snapshot_xmax(pg_current_snapshot())::text") == before
+
+
+@pytest.mark.full
+def test_a_primary_at_the_wraparound_stop_serves_no_client(new_database):
+    near_the_stop = aged(new_database, f"-x {STOP_AGE - 100} -u 3", "pg_xact", "07FD")
+    with local_postgres(near_the_stop, "autovacuum=off") as server:
+        server.query("CREATE DATABASE repmgr")
+        server.query(f'CREATE ROLE "{AGENT}" SUPERUSER LOGIN')
+        check = PrimaryCheck(replace(SETTINGS, run=server.folder, port=server.port), lambda: True)
+        assert check.run().cause is None
+        with pytest.raises(psycopg2.errors.ProgramLimitExceeded):
+            server.query("DO $$ BEGIN LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$")
+        assert check.run() == Verdict(Cause.WRAPAROUND)
