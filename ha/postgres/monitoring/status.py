@@ -349,17 +349,14 @@ def witnesses(record: Record, answers: Answers) -> int:
     return sum(one is not None and (is_exempt or not one.has_lost_record) for one in answers.values())
 
 
-def standbys_needed(primary: NodeStatus, sync_standbys: int = 1) -> int:
-    """Return how many standbys must acknowledge a primary's commits.
-
-    sync_standbys: the result if the primary's agent is too old to report `started_with`.
-    """
-    return primary.started_with // 2 if primary.started_with else sync_standbys
+def standbys_needed(primary: NodeStatus) -> int:
+    """Return how many standbys must acknowledge a primary's commits."""
+    return primary.started_with // 2
 
 
-def is_confirmed(primary: NodeStatus, sync_standbys: int = 1) -> bool:
+def is_confirmed(primary: NodeStatus) -> bool:
     """Return whether enough standbys acknowledge a primary's commits."""
-    return primary.confirming >= standbys_needed(primary, sync_standbys)
+    return primary.confirming >= standbys_needed(primary)
 
 
 def is_steady(status: NodeStatus) -> bool:
