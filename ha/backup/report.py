@@ -58,7 +58,7 @@ def line(nodes: Iterable[Mapping[str, Any]], now: float) -> str | None:
 
 def volume_line(settings: Backup) -> str | None:
     """Return the line of `ha status` about a backup volume. It is no warning, because a volume is the default."""
-    if settings.kind != "volume":
+    if settings.kind != "volume" or settings.read_only:
         return None
     return (
         "backups are on a volume, which does not survive this Kubernetes cluster: "

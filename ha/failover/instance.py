@@ -122,7 +122,7 @@ class Instance:
         self.reachability = Reachability()
         self.write_check = WriteCheck(settings.volume)
         self.control.sampler.measure = self.volume.disk_space
-        if settings.backup.on:
+        if settings.backup.has_repository:
             self.control.restoring = Restoring(
                 settings,
                 self.volume,

@@ -349,7 +349,7 @@ class Endpoints:
         order = body if isinstance(body, dict) else {}
         deadline = time.monotonic() + COMMAND_S
         match order.get("step"):
-            case "stop" if self._instance.settings.backup.on:
+            case "stop" if self._instance.settings.backup.has_repository:
                 request = RestoreStep("stop")
             case "release":
                 request = RestoreStep("release")
