@@ -41,7 +41,7 @@ COMMANDS = (
     Command(
         "restore", "restore.command", "restore a table, a database or the whole cluster; test the backups"
     ),
-    Command("clone", "clone", "make or refresh a staging copy from the backups"),
+    Command("clone", "clone.command", "make or refresh a staging copy from the backups"),
     Command("grow", "grow.command", "enlarge the volumes or change their StorageClass"),
     Command("rotate", "rotate.command", "rotate passwords and tokens online"),
     Command("upgrade", "upgrade", "upgrade to a new major version of PostgreSQL"),
