@@ -273,7 +273,7 @@ def _retained_scratch(facts: Facts, settings: Settings) -> Problem | None:
         for one in facts.classes or ()
         if one.get("reclaimPolicy") == "Retain"
     )
-    if not retains or settings.backup.kind == "none" or not settings.backup.test_every_d:
+    if not retains or not settings.backup.is_written or not settings.backup.test_every_d:
         return None
     return Problem(
         f"the StorageClass retains volumes, so each restore test leaves one of {settings.storage.largest} behind",

@@ -38,7 +38,7 @@ def wait(
         raise first_backup.failure(rollout.start_error)
     if rollout.is_standby:
         return "the standby site follows the active one"
-    if settings.backup.kind != "none":
+    if settings.backup.is_written:
         _await_first_backup(shell, installation, rollout.report, deadline - time.monotonic())
     return "the database is ready"
 
