@@ -42,6 +42,8 @@ def parser() -> argparse.ArgumentParser:
 
 def _add_yes(command: argparse.ArgumentParser) -> None:
     command.add_argument("--yes", action="store_true", help="do not ask for the namespace as a confirmation")
+    # `kube-flask` passes this where release 0.16 would delete data without asking. That release refuses the option.
+    command.add_argument("--ask", dest="yes", action="store_false", default=False, help=argparse.SUPPRESS)
 
 
 def _add_cluster_commands(commands: Subparsers) -> None:
@@ -105,6 +107,7 @@ def _add_backup_commands(commands: Subparsers) -> None:
         action="store_true",
         help="show progress until the backup is complete; exit with 1 if it fails",
     )
+    backup.add_argument("--name", help="a name that `restore --at` accepts; implies --wait")
     backups = commands.add_parser("backups", help="list the backups and the time ranges that can be restored")
     backups.add_argument(
         "--forget",
@@ -119,7 +122,8 @@ def _add_backup_commands(commands: Subparsers) -> None:
     what.add_argument(
         "--at",
         metavar="TARGET",
-        help="the recovery target: latest, a time (UTC unless it has a zone), or the name of a restore point",
+        help="the recovery target: latest, a time (UTC unless it has a zone), a backup's name or label, "
+        "or the name of a restore point",
     )
     what.add_argument(
         "--done", action="store_true", help="delete the data that a restore or an agent has set aside"
@@ -127,6 +131,7 @@ def _add_backup_commands(commands: Subparsers) -> None:
     restore.add_argument(
         "--lineage", default="", help="restore from this lineage instead of the current one; see `ha backups`"
     )
+    restore.add_argument("--wait", action="store_true", help="show progress until the restore is complete")
     _add_yes(restore)
 
 

@@ -63,6 +63,8 @@ RECORD_LSN = re.compile(r"\blsn: (\w+/\w+),")
 HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 INSTALLATION, CONTINUES, OWNER = "kube-flask-installation", "kube-flask-continues", "kube-flask-owner"
 """The keys of the pgBackRest annotations that each backup gets. Older releases neither write nor read them."""
+BACKUP_NAME = "kube-flask-name"
+"""The key of the annotation with the name that the user gave a backup."""
 FALLBACKS = 2
 """The default retention keeps this many full backups besides the newest."""
 LOOK_BACK = 16
@@ -81,6 +83,7 @@ class Backup:
     - damaged: pgBackRest found pages with checksum errors.
     - first, last: the numbers of the WAL segments that it needs to become consistent.
     - timeline, stop: the timeline and LSN at which it ended, or 0 if unknown. A replay must pass through that point.
+    - name: what the user has called it, or "".
     """
 
     label: str
@@ -93,6 +96,7 @@ class Backup:
     last: int = 0
     timeline: int = 0
     stop: int = 0
+    name: str = ""
 
 
 @dataclass(frozen=True)
@@ -132,11 +136,11 @@ class Stanza:
         )
 
 
-def annotation_options(owner: Installation, continues: Sequence[str]) -> list[str]:
-    """Return the options with which a backup records who owns its lineage, and where that comes from."""
+def annotation_options(owner: Installation, continues: Sequence[str], backup_name: str = "") -> list[str]:
+    """Return the options with which a backup records its name, who owns its lineage, and where that comes from."""
     name, *evidence = owner.place
     identity = ",".join([owner.id, owner.standing, *evidence]) if owner.id else ""
-    values = {INSTALLATION: name, CONTINUES: ",".join(continues), OWNER: identity}
+    values = {INSTALLATION: name, CONTINUES: ",".join(continues), OWNER: identity, BACKUP_NAME: backup_name}
     return [f"--annotation={key}={value}" for key, value in values.items() if value]
 
 
@@ -206,6 +210,7 @@ def _made(raw: dict[str, Any]) -> Backup:
         last=last.number if last else 0,
         timeline=last.timeline if last else 0,
         stop=parse_lsn((raw.get("lsn") or {}).get("stop") or "0/0"),
+        name=(raw.get("annotation") or {}).get(BACKUP_NAME, ""),
     )
 
 

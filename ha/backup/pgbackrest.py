@@ -152,11 +152,11 @@ class PgBackRest:
         self._run("stanza-create", lineage=lineage)
 
     def backup(
-        self, lineage: str, kind: str, *, owner: Installation, continues: Sequence[str] = ()
+        self, lineage: str, kind: str, *, owner: Installation, continues: Sequence[str] = (), name: str = ""
     ) -> list[str]:
         """Return the low-priority command for a `full` or `incr` backup. Run it with the environment SESSION.
 
-        `continues` are the earlier lineages of the data.
+        `continues` are the earlier lineages of the data, and `name` is what the user calls the backup.
         """
         # The backup forces its checkpoint, because a spread one can take longer than pgBackRest waits. The archive
         # check is off, because it would wait for PostgreSQL's own archiver, which is not used. Resuming is off, because
@@ -164,7 +164,7 @@ class PgBackRest:
         # other content.
         words = (f"--type={kind}", "--start-fast", "--no-archive-check", "--no-resume", "--no-expire-auto")
         origin, jobs = (
-            annotation_options(owner, continues),
+            annotation_options(owner, continues, name),
             f"--process-max={parallel_jobs(BACKUP_CPU_SHARE)}",
         )
         return ["nice", "-n", "15", *self.command(*origin, jobs, *words, "backup", lineage=lineage)]

@@ -7,15 +7,19 @@ A lineage is one continuous history of the cluster in the backup repository. A r
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Callable
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 from rich.console import Console
 from rich.table import Table
+from rich.text import Text
 
 from ha.backup.catalog import Span, Stanza, reachable
 from ha.backup.identity.installation_report import why_not_deletable
+from ha.backup.named_backups import why_invalid_name
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import shown
 from ha.backup.report import backup_status
@@ -39,17 +43,21 @@ NOT_LISTED = "only its recent WAL was checked for gaps; a restore first checks t
 MB = 1 << 20
 
 
-def backup(settings: Settings, *, full: bool, wait: bool = False) -> int:
-    """Request a backup from the primary; return 0 if it accepts or, with `wait`, once the backup is complete.
+def backup(settings: Settings, *, full: bool, wait: bool = False, name: str | None = None) -> int:
+    """Request a backup from the primary; return 0 if it accepts or, with `wait` or `name`, once it is complete.
 
     Raises SettingsError if a token is missing.
     """
     settings.secrets.require("read_token", "peer_token")
-    if wait and settings.backup.on:
+    if name is not None and (why := why_invalid_name(name)):
+        return _refused("backup", why)
+    if (wait or name) and settings.backup.on:
         with interruptible():
             try:
                 return wait_for_backup(
-                    lambda: _primary(settings), lambda name: request_backup(settings, name, full=full)
+                    partial(_primary, settings),
+                    partial(request_backup, settings, full=full, name=name),
+                    partial(_check_name, settings, name) if name else lambda label: "",
                 )
             except KeyboardInterrupt:
                 goes_on = "a backup that was requested goes on, and `ha backups` lists it when it is complete"
@@ -66,15 +74,32 @@ def backup(settings: Settings, *, full: bool, wait: bool = False) -> int:
     return 0
 
 
+def _check_name(settings: Settings, name: str, label: str) -> str:
+    """Return why `--at` would not restore this complete backup by its name, or ""."""
+    # The target is the backup's end, rounded up to a second. The user's next write must come after it, and a restore
+    # needs an archived commit after it.
+    time.sleep(1)
+    primary = _primary(settings)
+    if primary is None or not primary.get("backup"):
+        return "no instance is primary"
+    try:
+        made = reader(settings).stanza(primary["backup"]["lineage"]).backups
+    except (CommandFailed, OSError, ValueError) as error:
+        return failed(error)
+    if not any((one.label, one.name) == (label, name) for one in made):
+        return "it lacks the name, as with a primary of an older release; --at accepts its label"
+    return catch_up(settings, primary["name"])
+
+
 def _primary(settings: Settings) -> dict[str, Any] | None:
     nodes = [dict(node) for node in collect(settings).nodes]
     name = primary_among(nodes)
     return next((node for node in nodes if node["name"] == name), None)
 
 
-def request_backup(settings: Settings, primary: str, *, full: bool) -> str:
+def request_backup(settings: Settings, primary: str, *, full: bool, name: str | None = None) -> str:
     """Request a backup, and return why the primary has not accepted, or ""."""
-    order = {"type": "full" if full else "incr"}
+    order = {"type": "full" if full else "incr", "name": name}
     try:
         answer = call("POST", settings, settings.member(primary).host, "backup", LIMIT_S, order=order)
     except RequestError as error:
@@ -128,14 +153,16 @@ def _summary(stanza: Stanza, spans: list[Span]) -> str:
 
 def _table(stanza: Stanza, spans: list[Span]) -> Table:
     restorable = {backup.label for span in spans for backup in span.backups}
-    table = Table("Backup", "Type", "Completed", "Database size", "Size in repository")
+    table = Table("Backup", "Name", "Type", "Completed", "Database size", "Size in repository")
     for backup in stanza.backups:
         ended = shown(datetime.fromtimestamp(backup.ended, UTC))
         ended += ("" if backup.label in restorable else ", without its WAL") + (
             ", damaged pages" if backup.damaged else ""
         )
         sizes = (f"{size / MB:,.0f} MB" for size in (backup.size, backup.stored))
-        table.add_row(backup.label, "full" if backup.full else "incremental", ended, *sizes)
+        table.add_row(
+            backup.label, Text(backup.name), "full" if backup.full else "incremental", ended, *sizes
+        )
     return table
 
 

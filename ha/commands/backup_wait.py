@@ -31,6 +31,7 @@ class Progress:
     text: str
     code: int | None = None
     is_stuck: bool = False
+    label: str = ""
 
 
 class Waiter:
@@ -56,7 +57,7 @@ class Waiter:
         if request["number"] <= self._number:
             return Progress(f"{name} does not know the request", is_stuck=True)
         if request["state"] == "done":
-            return Progress(f"the backup {request['detail']} is complete", 0)
+            return Progress(f"the backup {request['detail']} is complete", 0, label=request["detail"])
         if request["state"] == "failed":
             return Progress(f"the backup failed: {request['detail']}", 1)
         if status["error"] and request["state"] != "running":
@@ -76,12 +77,21 @@ class Waiter:
         return Progress(f"{again}{name} {PROGRESS['waiting']}")
 
 
-def wait_for_backup(primary: Callable[[], Primary | None], request: Callable[[str], str]) -> int:
-    """Print the progress until the backup is complete (0) or has failed (1)."""
+def wait_for_backup(
+    primary: Callable[[], Primary | None],
+    request: Callable[[str], str],
+    check: Callable[[str], str] = lambda label: "",
+) -> int:
+    """Print the progress until the backup is complete (0) or has failed (1).
+
+    check: takes the complete backup's label, and returns why it is not what the user has asked for, or "".
+    """
     waiter, shown = Waiter(request), ""
     began = shown_at = moved_at = time.monotonic()
     while True:
         progress, now = waiter.poll(primary()), time.monotonic()
+        if progress.label and (why := check(progress.label)):
+            progress = Progress(f"{progress.text}, but {why}", 1)
         line = f"ha backup: {progress.text} ({now - began:.0f} s)"
         moved_at = moved_at if progress.is_stuck else now
         if progress.code is not None:

@@ -20,6 +20,7 @@ from pathlib import Path
 
 import psycopg2
 
+from ha.backup.named_backups import resolve
 from ha.backup.partial import load
 from ha.backup.partial.export import export
 from ha.backup.partial.request import Manifest, Refused, Request
@@ -66,6 +67,8 @@ def _plan(settings: Settings, request: Request) -> None:
     present = str(status["lineage"]) if status else ""
     if not (lineage := request.lineage or present):
         raise Refused("no primary reports a backup lineage; see `ha status`")
+
+    wanted = resolve(tool.stanza(lineage), wanted)
 
     def archive_all() -> str:
         return catch_up(settings, settings.me, say=log.info) if lineage == present else ""

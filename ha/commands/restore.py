@@ -14,6 +14,7 @@ from typing import Any
 
 from ha.backup.catalog import Backup, choose, reachable, recent
 from ha.backup.lineage import recorded
+from ha.backup.named_backups import resolve
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import EXAMPLE, RecoveryPoint, parse_point, shown
 from ha.backup.report import backup_status
@@ -31,6 +32,7 @@ from ha.commands.restore_done import done
 from ha.commands.restore_space import enlarge, planned_size
 from ha.commands.restore_steps import affected_instances, carry_out, refused
 from ha.commands.restore_undo import Undo, why_not_archivable
+from ha.commands.restore_wait import wait_for_restore
 from ha.commands.status import primary_among
 from ha.postgres.growth.claims import quantity
 from ha.postgres.version import why_unsupported
@@ -48,10 +50,17 @@ class RestoreRefused(Exception):
 
 
 def restore(
-    settings: Settings, at: str, lineage: str, *, yes: bool = False, prompt: Callable[[str], str] = ask
+    settings: Settings,
+    at: str,
+    lineage: str,
+    *,
+    yes: bool = False,
+    wait: bool = False,
+    prompt: Callable[[str], str] = ask,
 ) -> int:
     """Describe the restore, ask for confirmation and start it. Return 0 if all instances have started it.
 
+    With `wait`, return 0 only once it is complete.
     Raises SettingsError if a token or the repository's passphrase is missing.
     """
     settings.secrets.require("read_token", "peer_token")
@@ -64,7 +73,7 @@ def restore(
             return refused(str(error))
         except (CommandFailed, OSError) as error:
             return refused(failed(error))
-        return carry_out(settings, target, undo)
+        return carry_out(settings, target, undo) or (wait_for_restore(settings) if wait else 0)
 
 
 def _confirm_target(
@@ -81,6 +90,8 @@ def _confirm_target(
     name = (
         ("" if lineage == CURRENT else lineage) or own or current(tool.histories(), installation_of(settings))
     )
+
+    wanted = resolve(tool.stanza(name), wanted)
 
     def archive_all() -> str:
         return catch_up(settings, primary, say=say)
@@ -221,7 +232,7 @@ def _choose_backups(
         return chosen
     if searched[0].begins > spans[0].begins:
         return (
-            f"{lineage} has no restore point {wanted.name!r} since {shown(searched[0].begins)}. "
+            f"{lineage} has no backup or restore point {wanted.name!r} since {shown(searched[0].begins)}. "
             f"To search back to {shown(spans[0].begins)}, add --lineage {lineage}"
         )
     first = f"the first backup of {lineage}, which was completed at {shown(spans[0].begins)}"
@@ -229,7 +240,7 @@ def _choose_backups(
         return f"the restore point {wanted.name!r} is older than {first}; nothing before that can be restored"
     # The WAL from before the first backup has expired, or was never archived, so the name may still be right.
     return (
-        f"{lineage} has no restore point {wanted.name!r}; a time is written as {EXAMPLE}. "
+        f"{lineage} has no backup or restore point {wanted.name!r}; a time is written as {EXAMPLE}. "
         f"A restore point cannot be restored if it is older than {first}"
     )
 
@@ -240,7 +251,8 @@ def _warning(namespace: str, lineage: str, wanted: RecoveryPoint) -> str:
     when = "then" if wanted.spoken in wanted.note else f"at {wanted.spoken}"
     note = f"{wanted.note}\n" if wanted.note else ""
     return (
-        f"{note}All databases in the namespace {namespace} will be as they were {when}, from the backups of {lineage}.\n"
+        f"{note}All databases in the namespace {namespace} will be as they were {when}, "
+        f"from the backups of {lineage}.\n"
         "Later writes will be lost. Each instance keeps its current data until `ha restore --done`, so it needs disk\n"
         "space for both copies. The databases are unavailable until the restore is complete."
     )

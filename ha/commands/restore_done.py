@@ -15,7 +15,7 @@ from ha.commands.status import primary_among
 from ha.postgres.limits.disk_space import MB
 from ha.site.report import phase, standby_problems
 
-__all__ = ["done"]
+__all__ = ["done", "why_unfinished"]
 
 Listing = Mapping[str, list[dict[str, Any]]]
 """The directories by instance."""
@@ -37,7 +37,7 @@ def done(settings: Settings, prompt: Callable[[str], str] = ask, *, yes: bool = 
 
 def _done(settings: Settings, confirm: Callable[[], str | None]) -> int:
     nodes = affected_instances(settings)
-    if why := _why_unfinished(nodes):
+    if why := why_unfinished(nodes):
         # No standby can stream while set-aside data takes the space for its clone, or for a standby site's copy.
         has_source = primary_among(nodes) or phase(nodes) == "standby"
         nodes = [node for node in nodes if node.get("awaits_deletion")] if has_source else []
@@ -92,7 +92,7 @@ def _running_servers(listing: Listing) -> Iterator[str]:
                 yield f"a PostgreSQL server (pid {one['pid']}) runs in {one['name']} on {name}"
 
 
-def _why_unfinished(nodes: list[dict[str, Any]]) -> str | None:
+def why_unfinished(nodes: list[dict[str, Any]]) -> str | None:
     """Return why the restored data is not yet on a primary and a standby, or on a standby site, or else None."""
     if phase(nodes) == "standby":
         return next(iter(standby_problems(nodes)), None)

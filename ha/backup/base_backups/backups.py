@@ -96,6 +96,8 @@ class Backups:
         self._not_continued: dict[str, str] | None = None
         self._asked, self._hurries = "", False
         """`_asked` is the type of a requested backup that is still to be made. `_hurries` skips one back-off for it."""
+        self._name = ""
+        """The name of the requested backup. It holds for one attempt, because a later one would have other data."""
         self._requests = 0
         self._outcome: Backup | str | None = None
         """What became of the last request: its backup, an error message, or None while there is neither."""
@@ -103,7 +105,7 @@ class Backups:
         self._error = ""
         self._failures, self._not_before = 0, 0.0
 
-    def request(self, kind: str) -> str | None:
+    def request(self, kind: str, name: str = "") -> str | None:
         """Request a backup outside the schedule; return why that is not possible, or None."""
         if not self._settings.backup.on:
             setting = "read_only: true" if self._settings.backup.read_only else "kind: none"
@@ -112,6 +114,10 @@ class Backups:
             return "this instance is not primary"
         if self._running:
             return "a backup is already running"
+        pending = self._name if self._asked else ""
+        if name and pending not in ("", name):
+            return f"the backup {pending} is about to start"
+        self._name = name or pending
         # One backup serves all pending requests, so an incremental one must not replace a full one.
         self._asked, self._hurries = "full" if self._asked == "full" else kind, True
         self._outcome = None
@@ -338,7 +344,10 @@ class Backups:
         with suppress(psycopg2.Error):
             self._server.query("CHECKPOINT")
         earlier, owner = self._listing.stored if self._listing else (), self._installation.now
-        command = archiving.tool.backup(archiving.lineage, kind, owner=owner, continues=archiving.continues)
+        name, self._name = self._name if self._asked else "", ""
+        command = archiving.tool.backup(
+            archiving.lineage, kind, owner=owner, continues=archiving.continues, name=name
+        )
         self._unfinished = kind
         # A full backup that fails, as for lack of space, gives the incremental ones their next attempts.
         self._failed_increments = self._failed_increments + 1 if kind == "incr" else 0
@@ -372,5 +381,5 @@ class Backups:
         pause = back_off_s(self._failures, AGAIN_S, MAX_PAUSE_S)
         self._not_before = time.monotonic() + pause
         log.log(failure_level(self._failures), "the backup failed, retrying in %.0f s: %s", pause, why)
-        self._error = why
+        self._error, self._name = why, ""
         self._outcome = why if self._asked else self._outcome

@@ -20,6 +20,7 @@ from pathlib import Path
 from ha.backup.catalog import Backup, Span, Stanza, choose
 from ha.backup.identity.installation_state import InstallationState
 from ha.backup.lineage import mint
+from ha.backup.named_backups import resolve
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import RecoveryPoint, parse_point
 from ha.backup.restore.archive_reader import ArchiveReader
@@ -257,6 +258,7 @@ class Restoring:
         if why := why_unsupported(stanza.major, "the backup"):
             raise Unreachable(why)
         activate(stanza.major)
+        wanted = resolve(stanza, wanted)
         spans = tool.spans(stanza, wanted)
         chosen = choose(stanza, wanted, spans)
         if isinstance(chosen, str):
@@ -350,7 +352,9 @@ class Restoring:
             log.warning("the search for the restore point failed: %s", failed(error))
             return backups
         if lsn is None:
-            raise Unreachable(f"{stanza.lineage} has no restore point {name!r} after its first backup")
+            raise Unreachable(
+                f"{stanza.lineage} has no restore point {name!r} after its first backup, and no backup of that name"
+            )
         return tuple(one for one in backups if one.stop <= lsn)
 
     def _lineage(self, target: RecoveryTarget) -> str:

@@ -568,3 +568,30 @@ def test_each_read_of_the_repository_records_whether_it_has_backups(primary, mon
     monkeypatch.setattr(tested, "record_backups", lambda *given, exist: recorded.append((given[2], exist)))
     primary.backups.run_once()
     assert (recorded[0], recorded[-1]) == ((LINEAGE, False), (LINEAGE, True))
+
+
+def names_given(primary: Primary) -> list[str]:
+    return [word.rpartition("=")[2] for word in primary.command if "kube-flask-name" in word]
+
+
+def test_only_the_requested_backup_gets_the_name(primary: Primary) -> None:
+    assert primary.backups.request("incr", "first") is None
+    assert primary.backups.request("incr", "second") == "the backup first is about to start"
+    assert primary.backups.request("full") is None
+    primary.backups.run_once()
+    assert names_given(primary) == ["first"]
+    primary.backups.request("incr")
+    primary.backups.run_once()
+    assert names_given(primary) == []
+
+
+def test_the_retry_of_a_failed_backup_has_no_name(primary: Primary) -> None:
+    def fail(_: object) -> None:
+        raise CommandFailed(["pgbackrest"], 1, "ERROR: broken")
+
+    primary.ends = fail
+    primary.backups.request("incr", "before-migration")
+    primary.backups.tick()
+    primary.ends, primary.backups._not_before = lambda _: None, 0.0
+    primary.backups.run_once()
+    assert names_given(primary) == []

@@ -59,3 +59,10 @@ def test_the_exit_code_is_the_backups(monkeypatch, capsys, statuses, code, reque
     assert len(asked) == requests
     output = capsys.readouterr()
     assert says in (output.err if code else output.out).splitlines()[-1]
+
+
+def test_a_complete_backup_fails_if_the_check_does(monkeypatch, capsys):
+    monkeypatch.setattr(backup_wait, "POLL_S", 0)
+    statuses = iter([BEFORE, primary(5, "done", "F")])
+    assert backup_wait.wait_for_backup(statuses.__next__, lambda _: "", lambda label: f"{label} is odd") == 1
+    assert "the backup F is complete, but F is odd" in capsys.readouterr().err

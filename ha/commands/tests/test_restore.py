@@ -160,7 +160,11 @@ def test_nothing_is_done_unless_the_namespace_is_typed(agents: Agents, cluster: 
         ("5 minutes ago", "", "is not a valid time; write it as 2026-"),
         ("early", "", f"'early' is older than the first backup of {LINEAGE}, which was completed at 1970-"),
         ("", "", "the recovery target is empty"),
-        ("before-the-dorp", "", "has no restore point 'before-the-dorp'; a time is written as 2026-"),
+        (
+            "before-the-dorp",
+            "",
+            "has no backup or restore point 'before-the-dorp'; a time is written as 2026-",
+        ),
     ],
 )
 def test_an_unreachable_recovery_target_stops_no_instance(
@@ -542,3 +546,11 @@ def test_a_new_primary_chooses_its_lineage_first(agents, cluster, capsys, monkey
 def test_no_standby_is_stopped_during_a_major_upgrade(agents, cluster):
     agents.nodes[1]["upgrading"] = True
     assert (confirmed(cluster), agents.steps) == (1, [])
+
+
+def test_the_agents_get_the_end_of_a_named_backup(agents, cluster, capsys):
+    agents.archive.stanza = lambda lineage: Stanza(lineage, (replace(MADE, name="before"),))
+    agents.lead()
+    assert confirmed(cluster, "before") == 0
+    assert agents.orders[-1]["at"] == "1970-01-01T00:16:40+00:00"
+    assert "The backup before ended at 1970-01-01 00:16:40 UTC." in capsys.readouterr().out
