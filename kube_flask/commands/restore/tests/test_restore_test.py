@@ -207,8 +207,8 @@ def test_without_backups_no_job_is_created(fake, tmp_path):
     ("options", "error"),
     [
         ("--test --at latest", "does not go with"),
-        ("--table a.b", "required: --at"),
-        ("--test --table a.b", "not allowed"),
+        ("--table a.b", "needs --at"),
+        ("--test --table a.b", "does not go with"),
     ],
 )
 def test_wrong_options_are_a_usage_error(capsys, options, error):
