@@ -92,7 +92,7 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
         case "backup":
             from ha.commands.backup import backup
 
-            return backup(settings, full=args.full, wait=args.wait)
+            return backup(settings, full=args.full, wait=args.wait, name=args.name)
         case "backups":
             from ha.commands.backup import backups, forget
 
@@ -102,7 +102,7 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
 
             if args.done:
                 return done(settings, yes=args.yes)
-            return restore(settings, args.at, args.lineage, yes=args.yes)
+            return restore(settings, args.at, args.lineage, yes=args.yes, wait=args.wait)
         case "prove":
             from ha.commands.restore_test import main as prove
 

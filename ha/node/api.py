@@ -13,6 +13,7 @@ from prometheus_client.core import GaugeMetricFamily
 
 from ha.backup.base_backups.backups import KINDS
 from ha.backup.identity.installation_report import identity_family
+from ha.backup.named_backups import why_invalid_name
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.report import families as backup_families
 from ha.backup.restore.restore_from_backup import RecoveryTarget
@@ -322,7 +323,9 @@ class Endpoints:
         kind = body.get("type") if isinstance(body, dict) else None
         if kind not in KINDS:
             return Answer(400, f"type must be {' or '.join(KINDS)}")
-        why = self._instance.backups.request(kind)
+        if (name := body.get("name")) is not None and (invalid := why_invalid_name(name)):
+            return Answer(400, invalid)
+        why = self._instance.backups.request(kind, name or "")
         return Answer(409, why) if why else Answer(202, f"{self._instance.settings.me} is taking a backup")
 
     def verify(self, _: Any) -> Answer:
