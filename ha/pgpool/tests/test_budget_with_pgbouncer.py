@@ -7,7 +7,7 @@ import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ from ha.tests.busy_clients import busy_clients
 from ha.tests.certificates import install, turn_on_tls
 from ha.tests.image_programs import image_program
 from ha.tests.local_postgres import free_port, local_postgres, rows
+from ha.tests.waiting import until
 
 pytestmark = pytest.mark.full
 HERE, ODD = "127.0.0.1", 'a "b";\n%s ż'
@@ -206,7 +207,13 @@ def test_clients_of_old_data_log_in_as_soon_as_the_primary_has_created_the_looku
             with pytest.raises(psycopg2.OperationalError):
                 pooler.run("shop", "postgres")
             keep(home)
-            assert pooler.run("shop", "postgres") == [(1,)]
+
+            def logs_in():
+                # PgBouncer repeats its cached error until it has tried the server again.
+                with suppress(psycopg2.OperationalError):
+                    return pooler.run("shop", "postgres")
+
+            until(logs_in)
             assert LOOKUP in {row["user"] for row in pooler.execute("SHOW SERVERS")}
 
 
