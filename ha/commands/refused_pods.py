@@ -1,19 +1,13 @@
 """The first step of `helm test`: print the workloads whose pods the API server refuses, and then exit with 1.
 
-The test's pod runs this file's text, so it uses only the standard library. The arguments are of the form Kind/name.
+The chart's test pod names this module. The arguments are of the form Kind/name.
 """
 
-import http.client
-import json
-import os
-import ssl
 import sys
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Any
 
-ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-GROUPS = {"Deployment": "apps", "StatefulSet": "apps", "Job": "batch"}
+from ha.net.kubernetes import APIS, ApiError, KubernetesApi
 
 
 def refusal(workload: Mapping[str, Any], events: Sequence[Mapping[str, Any]]) -> str:
@@ -30,34 +24,17 @@ def refusal(workload: Mapping[str, Any], events: Sequence[Mapping[str, Any]]) ->
     return str(max(own, key=lambda one: one["lastTimestamp"] or "")["message"]) if own and lacks_pods else ""
 
 
-def get(group: str, path: str) -> Any:
-    """Return an object of the pod's namespace, or None if it does not exist. Raises OSError."""
-    context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
-    # Python 3.13 also demands an Authority Key Identifier, which some clusters' certificates do not have.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
-    connection = http.client.HTTPSConnection(host, port, timeout=10, context=context)
-    namespace, token = ((ACCOUNT / name).read_text().strip() for name in ("namespace", "token"))
-    connection.request(
-        "GET", f"/{group}/v1/namespaces/{namespace}/{path}", None, {"Authorization": f"Bearer {token}"}
-    )
-    answer = connection.getresponse()
-    if answer.status not in (200, 404):
-        raise OSError(f"the API server answers with {answer.status}")
-    return json.load(answer) if answer.status == 200 else None
-
-
 def main(workloads: Sequence[str]) -> int:
     """Return the exit code. An API server that cannot be asked does not fail the test."""
-    code = 0
+    api, code = KubernetesApi(timeout_s=10), 0
     try:
-        events = get("api", "events?fieldSelector=reason%3DFailedCreate")["items"]
+        events = api.get("events?fieldSelector=reason%3DFailedCreate")["items"]
         for kind, _, name in (one.partition("/") for one in workloads):
-            workload = get(f"apis/{GROUPS[kind]}", f"{kind.lower()}s/{name}")
+            workload = api.get(f"{kind.lower()}s/{name}", APIS[kind])
             if workload and (why := refusal(workload, events)):
                 print(f"the cluster refuses the pods of {kind}/{name}: {why}")
                 code = 1
-    except (OSError, http.client.HTTPException) as error:
+    except ApiError as error:
         print(f"refused pods were not looked for: {error}")
     return code
 

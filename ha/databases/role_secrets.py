@@ -205,7 +205,7 @@ def outdated(keys: Mapping[str, str], values: Mapping[str, bytes], password: str
 
 
 def filled(keys: Mapping[str, str], password: str) -> dict[str, str]:
-    """Return the keys of a role's Secret for this password, as synth/constructs/create_secret.py computes them."""
+    """Return the keys of a role's Secret for this password."""
     quoted = urllib.parse.quote(password, safe="")
     return {
         key: password if text == "{plain}" else text.replace("{password}", quoted)

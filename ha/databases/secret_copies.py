@@ -9,14 +9,11 @@ Where the Role outlasts the setting, as after `kubectl apply`, the agent empties
 from __future__ import annotations
 
 import base64
-import http.client
-import json
 import logging
 import math
 import time
 import urllib.parse
 from collections.abc import Callable, Collection, Mapping
-from contextlib import closing
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
@@ -46,7 +43,7 @@ The record is never deleted, because another site may still have to empty its ow
 
 
 class OtherNamespaces(KubernetesApi):
-    """Requests to other namespaces. They are rare, so each has its own connection. Raises ApiError."""
+    """Requests to other namespaces. Raises ApiError."""
 
     @property
     def own(self) -> str:
@@ -58,16 +55,7 @@ class OtherNamespaces(KubernetesApi):
 
     def request(self, path: str, applied: Manifest | None = None) -> dict[str, Any]:
         """Return the object at this path, after applying the manifest if one is given."""
-        method, body = ("PATCH", json.dumps(applied)) if applied else ("GET", None)
-        try:
-            token = (self._account / "token").read_text().strip()
-            headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/apply-patch+yaml"}
-            with closing(self._connect()) as connection:
-                connection.request(method, path, body, headers)
-                answer = connection.getresponse()
-                status, reply = answer.status, dict(json.loads(answer.read()))
-        except (OSError, http.client.HTTPException, ValueError) as error:
-            raise ApiError(f"the API server does not answer ({error})") from error
+        status, reply = self.send("PATCH" if applied else "GET", path, applied)
         if status not in (HTTPStatus.OK, HTTPStatus.CREATED):
             why = f"the API server said {status}: {reply.get('message')}"
             raise ApiError(why, answered=True, status=status)

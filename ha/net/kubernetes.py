@@ -1,30 +1,32 @@
-"""A minimal Kubernetes API client for the platform's own objects. No failover needs it."""
+"""The Kubernetes API client of all pods, which logs in as the pod's ServiceAccount. No failover needs it."""
 
 from __future__ import annotations
 
 import base64
-import http.client
 import json
 import os
 import ssl
 import threading
 import time
-from collections.abc import Mapping
-from contextlib import closing
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-__all__ = ["ACCOUNT", "ApiError", "KubernetesApi"]
+import urllib3
+
+__all__ = ["ACCOUNT", "ANSWER_S", "APIS", "ApiError", "KubernetesApi"]
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 ANSWER_S = 5.0
 PART_OF = "app.kubernetes.io/part-of"
 COPY_OF = "kube-flask/copy-of"
-APIS = {"Job": "apis/batch", "Deployment": "apis/apps"}
+APIS = {"Job": "apis/batch", "Deployment": "apis/apps", "StatefulSet": "apis/apps"}
 """The path of each kind that is not in the core API group."""
 PRIORITY_LEVEL = "X-Kubernetes-PF-PriorityLevel-UID"
+NO_ANSWER = (OSError, ValueError, urllib3.exceptions.HTTPError)
 
 
 class ApiError(OSError):
@@ -43,10 +45,12 @@ class KubernetesApi:
 
     _silent_since: float | None = None
 
-    def __init__(self, account: Path = ACCOUNT, part_of: str = "kube-flask") -> None:
+    def __init__(
+        self, account: Path = ACCOUNT, part_of: str = "kube-flask", timeout_s: float = ANSWER_S
+    ) -> None:
         """`part_of` is the label that identifies the deployment, for the Secrets that this client creates."""
-        self._account, self._part_of = account, part_of
-        self._connection: http.client.HTTPConnection | None = None
+        self._account, self._part_of, self._timeout_s = account, part_of, timeout_s
+        self._pool: urllib3.HTTPSConnectionPool | None = None
         self._lock = threading.Lock()
 
     @property
@@ -57,22 +61,17 @@ class KubernetesApi:
             0.0 if since is None or "KUBERNETES_SERVICE_HOST" not in os.environ else time.monotonic() - since
         )
 
-    def priority_level_uid(self, within_s: float | None = None) -> str:
+    def priority_level_uid(self) -> str:
         """Return the UID of the PriorityLevelConfiguration that serves this pod's requests, or "" without one.
 
         Each cluster generates its own. API Priority and Fairness names it in every response, so this needs no rights.
         """
-        try:
-            token = (self._account / "token").read_text().strip()
-            with closing(self._connect(within_s)) as connection:
-                connection.request("GET", "/version", headers={"Authorization": f"Bearer {token}"})
-                answer = connection.getresponse()
-        except (OSError, http.client.HTTPException, ValueError) as error:
-            raise ApiError(f"GET /version: the API server does not answer ({error})") from error
+        with self._exchange("GET /version"):
+            answer = self._request("GET", "/version")
         if answer.status != HTTPStatus.OK:
             why = f"the API server said {answer.status}"
             raise ApiError(f"GET /version: {why}", answered=True, status=answer.status)
-        return answer.getheader(PRIORITY_LEVEL, "")
+        return answer.headers.get(PRIORITY_LEVEL, "")
 
     def config_map(self, name: str) -> dict[str, str]:
         """Return the data of a ConfigMap of this namespace."""
@@ -147,13 +146,8 @@ class KubernetesApi:
 
     def versioned_secret(self, name: str) -> tuple[dict[str, bytes], str]:
         """Return a Secret's values and resourceVersion. Both are empty if it does not exist."""
-        try:
-            reply = self._call("GET", f"secrets/{name}")
-        except ApiError as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
-            return {}, ""
-        return _values(reply), reply["metadata"]["resourceVersion"]
+        reply = self.get(f"secrets/{name}")
+        return (_values(reply), reply["metadata"]["resourceVersion"]) if reply else ({}, "")
 
     def replace_tls_secret(self, name: str, values: Mapping[str, str], version: str) -> None:
         """Create or update a TLS Secret. The update fails with status 409 if its version has changed."""
@@ -196,58 +190,86 @@ class KubernetesApi:
             "DELETE", f"jobs?{urlencode(query | {'propagationPolicy': 'Background'})}", api="apis/batch"
         )
 
+    def get(self, what: str, api: str = "api") -> dict[str, Any]:
+        """Return an object or list of this namespace, such as `pods/NAME`, or {} if it does not exist."""
+        try:
+            return self._call("GET", what, api=api)
+        except ApiError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return {}
+
+    def send(self, method: str, path: str, body: Any = None) -> tuple[int, dict[str, Any]]:
+        """Send a request to any path, and return the status and the body. Raises ApiError only without an answer."""
+        with self._exchange(f"{method} {path}"):
+            return self._answer(method, path, body)
+
     def _namespace(self) -> str:
         return (self._account / "namespace").read_text().strip()
 
     def _call(self, method: str, what: str, body: Any = None, api: str = "api") -> dict[str, Any]:
-        with self._lock:
-            try:
-                status, reply = self._answer(method, f"/{api}/v1/namespaces/{self._namespace()}/{what}", body)
-            except (OSError, http.client.HTTPException, ValueError) as error:
-                self._close()
-                self._silent_since = self._silent_since or time.monotonic()
-                raise ApiError(f"{method} {what}: the API server does not answer ({error})") from error
-            self._silent_since = None
+        with self._exchange(f"{method} {what}"):
+            status, reply = self._answer(method, f"/{api}/v1/namespaces/{self._namespace()}/{what}", body)
         if status not in (HTTPStatus.OK, HTTPStatus.CREATED):
             why = f"the API server said {status}: {reply.get('message')}"
             raise ApiError(f"{method} {what}: {why}", answered=True, status=status)
         return reply
 
-    def _answer(self, method: str, url: str, body: Any) -> tuple[int, dict[str, Any]]:
-        """Send the request, and retry once on a new connection if the open one has been closed."""
-        if self._connection is not None:
+    @contextmanager
+    def _exchange(self, what: str) -> Iterator[None]:
+        """Hold the connection for one request, and turn a missing answer into an ApiError."""
+        with self._lock:
             try:
-                return self._exchange(self._connection, method, url, body)
-            except (ConnectionError, http.client.HTTPException):
+                yield
+            except NO_ANSWER as error:
                 self._close()
-        self._connection = self._connect()
-        return self._exchange(self._connection, method, url, body)
+                self._silent_since = self._silent_since or time.monotonic()
+                raise ApiError(f"{what}: the API server does not answer ({error})") from error
+            self._silent_since = None
 
-    def _exchange(
-        self, connection: http.client.HTTPConnection, method: str, url: str, body: Any
-    ) -> tuple[int, dict[str, Any]]:
+    def _answer(self, method: str, url: str, body: Any) -> tuple[int, dict[str, Any]]:
+        answer = self._request(method, url, body)
+        return answer.status, dict(answer.json())
+
+    def _request(self, method: str, url: str, body: Any = None) -> urllib3.BaseHTTPResponse:
         # Read the token each time, because the kubelet replaces it every hour.
         token = (self._account / "token").read_text().strip()
-        patch = "strategic-merge-patch+json" if url.endswith("/status") else "merge-patch+json"
-        kind = patch if method == "PATCH" else "json"
-        headers = {"Authorization": f"Bearer {token}", "Content-Type": f"application/{kind}"}
-        connection.request(method, url, json.dumps(body) if body else None, headers)
-        answer = connection.getresponse()
-        return answer.status, dict(json.loads(answer.read()))
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": _content_type(method, url)}
+        text = json.dumps(body) if body else None
+        if self._pool is not None:
+            # A load balancer may have dropped the idle connection. urllib3's own retries would repeat a timeout too.
+            with suppress(urllib3.exceptions.ProtocolError):
+                return self._pool.urlopen(method, url, text, headers)
+            self._close()
+        self._pool = self._connect()
+        return self._pool.urlopen(method, url, text, headers)
 
-    def _connect(self, within_s: float | None = None) -> http.client.HTTPConnection:
-        context = ssl.create_default_context(cafile=str(self._account / "ca.crt"))
+    def _connect(self) -> urllib3.HTTPSConnectionPool:
+        context = ssl.create_default_context(cafile=self._account / "ca.crt")
         # Python 3.13 also demands an Authority Key Identifier, which some clusters' certificates do not have.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         host, port = os.environ.get("KUBERNETES_SERVICE_HOST"), os.environ.get("KUBERNETES_SERVICE_PORT")
         if not host or not port:
             raise OSError("KUBERNETES_SERVICE_HOST and _PORT are not set")
-        return http.client.HTTPSConnection(host, int(port), timeout=within_s or ANSWER_S, context=context)
+        return urllib3.HTTPSConnectionPool(
+            host, int(port), timeout=self._timeout_s, retries=False, ssl_context=context
+        )
 
     def _close(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-        self._connection = None
+        if self._pool is not None:
+            self._pool.close()
+        self._pool = None
+
+
+def _content_type(method: str, url: str) -> str:
+    """Return a request's Content-Type, which chooses the kind of patch."""
+    if method != "PATCH":
+        return "application/json"
+    if "?fieldManager=" in url:
+        return "application/apply-patch+yaml"
+    if url.endswith("/status"):
+        return "application/strategic-merge-patch+json"
+    return "application/merge-patch+json"
 
 
 def _values(secret: Mapping[str, Any]) -> dict[str, bytes]:

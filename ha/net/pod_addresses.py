@@ -26,18 +26,13 @@ IDLE_S = 60.0
 class _Objects(KubernetesApi):
     _used_at = 0.0
 
-    def get(self, path: str) -> dict[str, Any]:
-        """Return an object of this namespace, empty if it does not exist. Raises ApiError."""
+    def get(self, what: str, api: str = "api") -> dict[str, Any]:
+        """Return an object, without reusing a connection that has been idle for long. Raises ApiError."""
         with self._lock:
             if time.monotonic() - self._used_at > IDLE_S:
                 self._close()
             self._used_at = time.monotonic()
-        try:
-            return self._call("GET", path)
-        except ApiError as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
-            return {}
+        return super().get(what, api)
 
 
 class _Request(threading.Thread):

@@ -86,11 +86,7 @@ class Pods(KubernetesApi):
 
     def pod(self, name: str) -> Pod:
         """Return the state of a pod, which need not exist."""
-        try:
-            found = self._call("GET", f"pods/{name}")
-        except ApiError as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
+        if not (found := self.get(f"pods/{name}")):
             return Pod(name)
         meta, conditions = found["metadata"], found["status"].get("conditions", ())
         if "deletionTimestamp" in meta:

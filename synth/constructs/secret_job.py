@@ -1,12 +1,11 @@
 """The create-secret Job, which generates passwords inside the cluster so that no manifest contains one.
 
-It also replaces the volume claims that a failed first start has left (unbound_claims.py).
+It also replaces the volume claims that a failed first start has left (ha/commands/secret_job/).
 """
 
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any
 
 from cdk8s_plus_33 import k8s
@@ -26,8 +25,6 @@ from kube_flask.synth.settings import Settings
 __all__ = ["add_secret_job", "keys"]
 
 NAME = "create-secret"
-SCRIPT = Path(__file__).parent / "create_secret.py"
-MODULES = (SCRIPT.with_name("unbound_claims.py"), SCRIPT.with_name("used_secrets.py"))
 LOGINS, ROLE_KEYS = "logins.json", "role-keys.json"
 BACKOFF_LIMIT = 10
 
@@ -38,15 +35,16 @@ def keys(settings: Settings) -> list[str]:
 
 
 def add_secret_job(chart: Construct, settings: Settings) -> None:
-    """Add the Job with its script and RBAC, and the Jobs for the TLS certificate."""
+    """Add the Job with its ConfigMap and RBAC, and the Jobs for the TLS certificate."""
     check_extra_keys(settings)
-    script = {file.name: file.read_text() for file in (SCRIPT, *MODULES)}
-    script[LOGINS] = json.dumps(_other_secrets(settings), indent=2) + "\n"
-    script[ROLE_KEYS] = json.dumps(key_templates(settings, first_host(settings)), indent=2) + "\n"
+    files = {
+        LOGINS: json.dumps(_other_secrets(settings), indent=2) + "\n",
+        ROLE_KEYS: json.dumps(key_templates(settings, first_host(settings)), indent=2) + "\n",
+    }
     meta = object_metadata(settings, NAME)
     k8s.KubeServiceAccount(chart, "account", metadata=meta)
     add_role(chart, settings, NAME, _rules(settings))
-    k8s.KubeConfigMap(chart, "script", metadata=meta, data=script)
+    k8s.KubeConfigMap(chart, "script", metadata=meta, data=files)
     volumes = [config_volume(settings.named(NAME)), tmp_volume()]
     # All pods wait for the Secret, so the Job must be schedulable wherever the PostgreSQL pods are.
     pod_settings = settings.postgres.pods
@@ -58,7 +56,7 @@ def add_secret_job(chart: Construct, settings: Settings) -> None:
         service_account=NAME,
         pods=pod_settings,
     )
-    add_job(chart, settings, NAME, pod, pod_settings, backoff_limit=BACKOFF_LIMIT, config=script)
+    add_job(chart, settings, NAME, pod, pod_settings, backoff_limit=BACKOFF_LIMIT, config=files)
     add_certificates(chart, settings)
 
 
@@ -124,10 +122,9 @@ def _container(settings: Settings) -> k8s.Container:
     options += ["--role-keys", f"{CONFIG_DIR}/{ROLE_KEYS}", "--logins", f"{CONFIG_DIR}/{LOGINS}"]
     return k8s.Container(
         name=NAME,
-        # The script needs only Python, which every image has.
-        image=settings.image("todo" if settings.todo.enabled else "pgpool"),
+        image=settings.image("pgpool"),
         image_pull_policy=settings.images.pulled,
-        command=["python3", f"{CONFIG_DIR}/{SCRIPT.name}", *options, *keys(settings)],
+        command=["python3", "-m", "ha.commands.secret_job.create_secret", *options, *keys(settings)],
         resources=container_resources(settings.small(cpu="50m", memory="64Mi", memory_limit="128Mi")),
         security_context=CONTAINER_SECURITY_CONTEXT,
         volume_mounts=[mount("config", CONFIG_DIR, read_only=True), mount("tmp", "/tmp")],

@@ -22,7 +22,6 @@ from kube_flask.synth.constructs.rbac import add_role
 from kube_flask.synth.constructs.role_secrets import first_host
 from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
 from kube_flask.synth.constructs.tls_volume import ONLY_SCRAM, tls_mounts, tls_query, tls_volumes
-from kube_flask.synth.helm import refused_pods
 from kube_flask.synth.object_size import LOADER
 from kube_flask.synth.settings import Settings
 from kube_flask.synth.settings.ports import PORT
@@ -30,8 +29,10 @@ from kube_flask.synth.settings.ports import PORT
 __all__ = ["build_objects"]
 
 TEST = "helm-test"
+GROUPS = {"Deployment": "apps", "StatefulSet": "apps", "Job": "batch"}
+"""The API group of each kind that creates pods at once."""
 LOG_IN = """\
-python3 -c "$REFUSED_PODS" $WORKLOADS
+python3 -m ha.commands.refused_pods $WORKLOADS
 unset $(env | grep -o '^PG[A-Z_]*')
 export PGPASSWORD="$MONITOR_PASSWORD"
 for url; do
@@ -67,7 +68,7 @@ def build_objects(settings: Settings, folder: Path) -> None:
 def _workloads(folder: Path) -> list[tuple[str, str]]:
     """Return the kind and name of each object in the manifests that creates pods at once."""
     docs = (one for file in sorted(folder.iterdir()) for one in yaml.load_all(file.read_bytes(), LOADER))
-    return [(one["kind"], one["metadata"]["name"]) for one in docs if one["kind"] in refused_pods.GROUPS]
+    return [(one["kind"], one["metadata"]["name"]) for one in docs if one["kind"] in GROUPS]
 
 
 def _add_test_account(chart: Construct, settings: Settings, workloads: Sequence[tuple[str, str]]) -> None:
@@ -77,7 +78,7 @@ def _add_test_account(chart: Construct, settings: Settings, workloads: Sequence[
         k8s.PolicyRule(
             api_groups=[group], resources=[f"{kind.lower()}s"], resource_names=names, verbs=["get"]
         )
-        for kind, group in refused_pods.GROUPS.items()
+        for kind, group in GROUPS.items()
         if (names := [name for its_kind, name in workloads if its_kind == kind])
     ]
     k8s.KubeServiceAccount(chart, "account", metadata=object_metadata(settings, TEST))
@@ -94,7 +95,6 @@ def _add_test_pod(chart: Construct, settings: Settings, workloads: Sequence[tupl
         command=["sh", "-ec", COPY_CA + LOG_IN, TEST, *_urls(settings)],
         env=[
             k8s.EnvVar(name="MONITOR_PASSWORD", value_from=k8s.EnvVarSource(secret_key_ref=password)),
-            k8s.EnvVar(name="REFUSED_PODS", value=Path(refused_pods.__file__).read_text(encoding="utf-8")),
             k8s.EnvVar(name="WORKLOADS", value=" ".join(map("/".join, workloads))),
         ],
         resources=container_resources(settings.small(cpu="25m", memory="32Mi", memory_limit="128Mi")),

@@ -5,12 +5,12 @@ import json
 import pytest
 from cdk8s import App, Chart
 
+from ha.commands.secret_job.create_secret import wanted_secrets
 from ha.databases.declared import Declared
 from kube_flask.base.shell import StepFailed
 from kube_flask.commands.rotate.rotate_passwords import login_pair
 from kube_flask.installation.role_keys import roles_with_all_keys
 from kube_flask.synth.constructs import role_secrets
-from kube_flask.synth.constructs.create_secret import wanted_secrets
 from kube_flask.synth.constructs.postgres_cluster import PostgresCluster
 from kube_flask.synth.settings.load import UsageError, from_mapping
 

@@ -6,10 +6,10 @@ import subprocess
 import pytest
 import yaml
 
+from ha.commands.refused_pods import refusal
 from kube_flask.synth.__main__ import main
 from kube_flask.synth.helm.objects import LOG_IN
 from kube_flask.synth.helm.output import NAMESPACE, STATIC
-from kube_flask.synth.helm.refused_pods import refusal
 
 
 def test_a_parent_chart_is_not_overwritten(tmp_path, capsys):

@@ -8,10 +8,10 @@ from collections.abc import Callable
 import pytest
 
 from ha.base.settings import Secrets
+from ha.commands.secret_job import create_secret
 from ha.databases.declared import Declared
 from ha.databases.role_secrets import RoleSecrets
 from ha.databases.tests.test_role_secrets import Server
-from kube_flask.synth.constructs import create_secret
 from kube_flask.synth.constructs.role_secrets import secrets
 from kube_flask.synth.settings import derive
 from kube_flask.synth.settings.load import UsageError, load

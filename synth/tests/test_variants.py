@@ -224,7 +224,11 @@ def test_dist_differs_from_a_preset_in_nothing_immutable(
 
 @pytest.mark.parametrize(
     ("setting", "jobs"),
-    [("images.tag.todo=other", ("migrate", "create-secret")), ("namespace=x", ("migrate",))],
+    [
+        ("images.tag.todo=other", ("migrate",)),
+        ("images.tag.pgpool=other", ("create-secret",)),
+        ("namespace=x", ("migrate",)),
+    ],
 )
 def test_a_job_that_changed_has_another_name(variant: Variant, setting: str, jobs: tuple[str, ...]) -> None:
     texts = "".join(synthesized(DEMO, setting).files.values())

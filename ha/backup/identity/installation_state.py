@@ -29,7 +29,7 @@ from ha.backup.pgbackrest import PgBackRest
 from ha.backup.succession import History, installation_at, installation_of
 from ha.base.atomic_file import AtomicFile
 from ha.base.settings import Settings
-from ha.net.kubernetes import ACCOUNT, ApiError, KubernetesApi
+from ha.net.kubernetes import ACCOUNT, ANSWER_S, ApiError, KubernetesApi
 from ha.postgres.monitoring.status import Answers
 from ha.postgres.server import NO_JOBS
 
@@ -62,7 +62,7 @@ def _with_control_plane(here: Place, stored: Place, beat: Callable[[], None]) ->
     while here.is_known:
         beat()
         try:
-            uid = KubernetesApi(ACCOUNT).priority_level_uid(None if is_needed else ASK_S)
+            uid = KubernetesApi(ACCOUNT, timeout_s=ANSWER_S if is_needed else ASK_S).priority_level_uid()
         except ApiError as error:
             if time.monotonic() >= deadline:
                 log.log(

@@ -1,7 +1,6 @@
 """Create kube-flask's Secret and one Secret per role, with generated passwords. Existing values are never changed.
 
-A Job runs this script from a ConfigMap, so it may use only Python's standard library. It also runs unbound_claims.py,
-and used_secrets.py, which keeps it from replacing a deleted Secret.
+The manifests of the Job `create-secret` name this module.
 """
 
 from __future__ import annotations
@@ -9,32 +8,20 @@ from __future__ import annotations
 import argparse
 import base64
 import json
-import os
-import re
 import secrets
-import ssl
 import sys
-import urllib.error
-import urllib.parse
-import urllib.request
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
-if __package__:
-    from kube_flask.synth.constructs import unbound_claims, used_secrets
-else:
-    import unbound_claims  # type: ignore[import-not-found, no-redef]
-    import used_secrets  # type: ignore[import-not-found, no-redef]
+from ha.base.credentials import SettingsError, decoded
+from ha.commands.secret_job import unbound_claims, used_secrets
+from ha.databases.role_secrets import filled
+from ha.net.kubernetes import ApiError, KubernetesApi
 
 PART_OF = "kube-flask"
-ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 TIMEOUT_S = 10
 BYTES = 24
-USABLE = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f-\x9f]+[\r\n]*")
-"""A valid value: one line without control characters, ignoring trailing line breaks. The pods reject anything else."""
-MAX_BYTES = 1000
-"""The maximum length of a value, in bytes."""
 
 
 def missing(secret: dict[str, Any], keys: list[str]) -> list[str]:
@@ -49,8 +36,11 @@ def unusable(secret: dict[str, Any], keys: list[str]) -> list[str]:
 
 
 def _is_usable(value: bytes) -> bool:
-    text = value.decode(errors="replace")
-    return "\ufffd" not in text and bool(USABLE.fullmatch(text)) and len(value.rstrip(b"\r\n")) <= MAX_BYTES
+    try:
+        decoded("", value)
+    except SettingsError:
+        return False
+    return True
 
 
 def generated(namespace: str, name: str, values: dict[str, str], part_of: str = PART_OF) -> dict[str, Any]:
@@ -74,7 +64,7 @@ def new_password() -> str:
 
 
 def for_role(templates: dict[str, str], identity: dict[str, Any]) -> dict[str, str]:
-    """Insert a role's `user` and `dbname` into the key templates that all roles share, and add its extra keys.
+    """Return the key templates of a role's Secret.
 
     A role with `password_from` gets no keys, which the primary's agent writes. A generated password would lock out its
     application if that other Secret is missing.
@@ -91,47 +81,8 @@ def wanted_secrets(logins: dict[str, dict[str, Any]], shared: dict[str, str]) ->
     return {name: for_role(shared, keys) if "dbname" in keys else keys for name, keys in logins.items()}
 
 
-def filled(keys: dict[str, str], password: str) -> dict[str, str]:
-    """Insert the password into a Secret's key templates: as is for `{plain}`, URL-encoded for `{password}`."""
-    quoted = urllib.parse.quote(password, safe="")
-    return {
-        key: password if text == "{plain}" else text.replace("{password}", quoted)
-        for key, text in keys.items()
-    }
-
-
-def server(environ: dict[str, str]) -> str:
-    """Return the API server's URL from the pod's environment variables, with brackets around an IPv6 address."""
-    host, port = environ["KUBERNETES_SERVICE_HOST"], environ["KUBERNETES_SERVICE_PORT"]
-    return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
-
-
-class Api:
-    """A minimal Kubernetes API client that authenticates as the pod's ServiceAccount."""
-
-    def __init__(self, url: str, token: str, context: ssl.SSLContext | None) -> None:
-        self.url, self.token, self.context = url, token, context
-
-    def call(self, method: str, path: str, body: dict[str, Any] | None = None) -> tuple[int, dict[str, Any]]:
-        """Send a request and return the status and the decoded body. Raises OSError if there is no response."""
-        kind = "merge-patch+json" if method == "PATCH" else "json"
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": f"application/{kind}"}
-        data = json.dumps(body).encode() if body is not None else None
-        request = urllib.request.Request(self.url + path, data=data, headers=headers, method=method)
-        # Ignore HTTPS_PROXY, which a webhook may have added to the pod: a proxy cannot reach a cluster IP.
-        direct = urllib.request.build_opener(
-            urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.context)
-        )
-        try:
-            with direct.open(request, timeout=TIMEOUT_S) as response:
-                return response.status, json.load(response)
-        except urllib.error.HTTPError as error:
-            with error:
-                return error.code, {"message": error.read().decode(errors="replace")}
-
-
 def ensure(
-    api: Api,
+    api: KubernetesApi,
     namespace: str,
     name: str,
     keys: list[str],
@@ -145,14 +96,14 @@ def ensure(
     `later` are added to an existing Secret that lacks them, since nothing can have used them yet.
     """
     path = f"/api/v1/namespaces/{namespace}/secrets"
-    status, response = api.call("GET", f"{path}/{name}")
+    status, response = api.send("GET", f"{path}/{name}")
     if status == 404:
         values = values or {key: new_password() for key in keys}
-        status, response = api.call("POST", path, generated(namespace, name, values, part_of))
+        status, response = api.send("POST", path, generated(namespace, name, values, part_of))
         if status == 201:
             return f"secret {namespace}/{name}: created {'with generated values' if values else 'empty'}"
         if status == 409:
-            status, response = api.call("GET", f"{path}/{name}")
+            status, response = api.send("GET", f"{path}/{name}")
     if status != 200:
         raise SystemExit(
             f"secret {namespace}/{name}: the API server returned {status}: {response.get('message')}"
@@ -160,7 +111,7 @@ def ensure(
     absent = missing(response, keys)
     if absent and set(absent) <= set(later):
         added = {"stringData": {key: new_password() for key in absent}}
-        status, response = api.call("PATCH", f"{path}/{name}", added)
+        status, response = api.send("PATCH", f"{path}/{name}", added)
         if status == 200:
             return f"secret {namespace}/{name}: exists, generated {', '.join(absent)}"
     if absent:
@@ -177,9 +128,9 @@ def ensure(
     return f"secret {namespace}/{name}: exists, kept as it is"
 
 
-def existing_password(api: Api, namespace: str, name: str, role: str) -> str | None:
+def existing_password(api: KubernetesApi, namespace: str, name: str, role: str) -> str | None:
     """Return the role's existing password if kube-flask's own Secret has one, as it does for `todo`."""
-    _, response = api.call("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")
+    _, response = api.send("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")
     key = f"{role}-password"
     if missing(response, [key]) or unusable(response, [key]):
         return None
@@ -206,37 +157,36 @@ def main(argv: list[str]) -> None:
     )
     parser.add_argument("keys", nargs="+")
     args = parser.parse_args(argv)
-    context = ssl.create_default_context(cafile=str(ACCOUNT / "ca.crt"))
-    # Python 3.13's strict mode requires an Authority Key Identifier, which some clusters' certificates lack.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    api = Api(server(dict(os.environ)), (ACCOUNT / "token").read_text().strip(), context)
     logins = json.loads(args.logins.read_text()) if args.logins else {}
     shared = json.loads(args.role_keys.read_text()) if args.role_keys else {}
-    run(api, args, wanted_secrets(logins, shared))
+    try:
+        run(KubernetesApi(timeout_s=TIMEOUT_S), args, wanted_secrets(logins, shared))
+    except ApiError as error:
+        raise SystemExit(str(error)) from None
 
 
-def run(api: Api, args: argparse.Namespace, others: dict[str, dict[str, str]]) -> None:
+def run(api: KubernetesApi, args: argparse.Namespace, others: dict[str, dict[str, str]]) -> None:
     """Create or validate each Secret. Raises SystemExit, for a deleted Secret only after the other work is done."""
-    namespace, claims = args.namespace, dict(one.split("=") for one in args.claim)
+    namespace, claims = args.namespace, dict(claim.split("=") for claim in args.claim)
     passphrase = f"{args.secret}-backup"
     # A role's password loses no data, and a dropped role may be declared again.
     guarded = [args.secret, *({passphrase} & others.keys())]
     deleted = {
         name: why
-        for name, why in used_secrets.refusals(api.call, namespace, claims, args.secret).items()
-        if name in guarded and api.call("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")[0] != 200
+        for name, why in used_secrets.refusals(api.send, namespace, claims).items()
+        if name in guarded and api.send("GET", f"/api/v1/namespaces/{namespace}/secrets/{name}")[0] != 200
     }
+    # The instances wait only for the platform's Secret, and the kubelet would mount a later passphrase a minute late.
+    if passphrase in others and passphrase not in deleted:
+        print(_ensure_login(api, args, passphrase, others[passphrase]))
     if args.secret not in deleted:
         print(ensure(api, namespace, args.secret, args.keys, later=args.later, part_of=args.part_of))
     for name, keys in others.items():
-        if not keys:
-            print(ensure(api, namespace, name, [], part_of=args.part_of))
-        elif name not in deleted:
-            password = existing_password(api, namespace, args.secret, keys["user"]) or new_password()
-            print(ensure(api, namespace, name, ["password"], filled(keys, password), part_of=args.part_of))
-    for line in unbound_claims.replace(api.call, namespace, claims):
+        if name != passphrase:
+            print(_ensure_login(api, args, name, keys))
+    for line in unbound_claims.replace(api.send, namespace, claims):
         print(line)
-    for line in used_secrets.record(api.call, namespace, claims, guarded, passphrase):
+    for line in used_secrets.record(api.send, namespace, claims, guarded, passphrase):
         print(line)
     if deleted:
         raise SystemExit(
@@ -245,6 +195,14 @@ def run(api: Api, args: argparse.Namespace, others: dict[str, dict[str, str]]) -
                 for name, why in deleted.items()
             )
         )
+
+
+def _ensure_login(api: KubernetesApi, args: argparse.Namespace, name: str, keys: dict[str, str]) -> str:
+    """Create or validate a Secret with one password. Without key templates, it stays empty."""
+    if not keys:
+        return ensure(api, args.namespace, name, [], part_of=args.part_of)
+    password = existing_password(api, args.namespace, args.secret, keys["user"]) or new_password()
+    return ensure(api, args.namespace, name, ["password"], filled(keys, password), part_of=args.part_of)
 
 
 if __name__ == "__main__":

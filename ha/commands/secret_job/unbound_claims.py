@@ -1,7 +1,7 @@
 """Delete volume claims that never got a volume and no longer match their StatefulSet, so that it creates them again.
 
 Claims outlive `kubectl delete -f` and cannot be changed, so a wrong storage class or size would block every later
-start. The create-secret Job runs this module from a ConfigMap, so it may use only Python's standard library.
+start.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Record on the volume claims which Secrets their data is used with, so that a deleted one is not generated again.
 
 A new passphrase cannot decrypt the backups, and new internal passwords lock out the running pods. The record lasts as
-long as the data, so a reinstall without the volumes starts afresh. The create-secret Job runs this module from a
-ConfigMap, so it may use only Python's standard library.
+long as the data, so a reinstall without the volumes starts afresh.
 """
 
 from __future__ import annotations
@@ -21,30 +20,17 @@ REFUSED = (400, 403, 422)
 """The statuses with which a cluster's own admission rules deny a change to a claim. Retrying would not help."""
 
 
-def refusals(call: Call, namespace: str, claims: Mapping[str, str], passwords: str) -> dict[str, str]:
-    """Return, by Secret, why it must not be generated. Raises SystemExit and OSError.
-
-    claims: maps each claim to its pod. passwords: kube-flask's own Secret.
-    """
+def refusals(call: Call, namespace: str, claims: Collection[str]) -> dict[str, str]:
+    """Return, by Secret, why it must not be generated. Raises SystemExit and OSError."""
     recover = "restore it as `kube-flask status` or `ha status` says"
-    found = _existing(call, namespace, CLAIMS, claims)
+    found = _existing(call, namespace, claims)
     marked = " ".join(name for name, claim in found.items() if _recorded(claim))
-    why = {
+    return {
         secret: f"the data on {name} was used with it; {recover}. If its values are lost, allow new ones with "
         f"`kubectl -n {namespace} annotate pvc {marked} {ANNOTATION}-`"
         for name, claim in found.items()
         for secret in _recorded(claim)
     }
-    # Earlier releases left no record, but no instance starts without this Secret.
-    instances = [pod for claim, pod in claims.items() if _has_data(claim)]
-    for name, pod in _existing(call, namespace, "pods", instances).items():
-        sources = [
-            one for volume in pod["spec"]["volumes"] for one in volume.get("projected", {}).get("sources", ())
-        ]
-        is_mounted = any(one.get("secret", {}).get("name") == passwords for one in sources)
-        if is_mounted and pod["status"].get("phase") == "Running":
-            why[passwords] = f"the pod {name} still has its values; {recover}"
-    return why
 
 
 def record(
@@ -52,7 +38,7 @@ def record(
 ) -> Iterator[str]:
     """Write the Secrets' names to the claims, and yield lines to print. Raises SystemExit and OSError."""
     for _ in range(APPLY_S):
-        if any(map(_has_data, found := _existing(call, namespace, CLAIMS, claims))):
+        if any(map(_has_data, found := _existing(call, namespace, claims))):
             break
         time.sleep(1)
     else:
@@ -78,8 +64,8 @@ def _recorded(claim: Mapping[str, Any]) -> set[str]:
     return set(filter(None, (claim["metadata"].get("annotations") or {}).get(ANNOTATION, "").split(",")))
 
 
-def _existing(call: Call, namespace: str, resource: str, names: Collection[str]) -> dict[str, dict[str, Any]]:
-    found = {name: _get(call, f"/api/v1/namespaces/{namespace}/{resource}/{name}") for name in names}
+def _existing(call: Call, namespace: str, names: Collection[str]) -> dict[str, dict[str, Any]]:
+    found = {name: _get(call, f"/api/v1/namespaces/{namespace}/{CLAIMS}/{name}") for name in names}
     return {name: one for name, one in found.items() if one and "deletionTimestamp" not in one["metadata"]}
 
 

@@ -1,15 +1,15 @@
 from __future__ import annotations
 
 import base64
-import json
-import threading
 from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from kube_flask.synth.constructs.create_secret import Api, ensure, missing, new_password, server
+from ha.commands.secret_job.create_secret import ensure, missing, new_password
+from ha.net.kubernetes import KubernetesApi
+from ha.tests.local_api_server import api_server
 
 KEYS = ["read-token", "todo-password"]
 PATH = "/api/v1/namespaces/shop/secrets"
@@ -21,16 +21,16 @@ def stored(**values: str) -> dict[str, Any]:
     }
 
 
-class Fake(ThreadingHTTPServer):
+class Fake:
     """A fake API server with one Secret."""
 
-    def __init__(self) -> None:
+    def __init__(self, account: Path) -> None:
+        self.account, self.api = account, KubernetesApi(account)
         self.secret: dict[str, Any] | None = None
         self.rival: dict[str, Any] | None = None
         self.refuse = 0
         self.posts: list[dict[str, Any]] = []
         self.patches: list[dict[str, Any]] = []
-        super().__init__(("127.0.0.1", 0), Handler)
 
     def answer(self, method: str, path: str, body: Any) -> tuple[int, Any]:
         if self.refuse:
@@ -50,36 +50,16 @@ class Fake(ThreadingHTTPServer):
         return (200, self.secret) if self.secret and path == f"{PATH}/mine" else (404, {})
 
 
-class Handler(BaseHTTPRequestHandler):
-    server: Fake
-
-    def do_GET(self) -> None:
-        body = json.loads(self.rfile.read(int(self.headers.get("Content-Length") or 0)) or b"null")
-        right = self.headers["Authorization"] == "Bearer token"
-        status, answer = self.server.answer(self.command, self.path, body) if right else (401, {})
-        self.send_response(status)
-        self.end_headers()
-        self.wfile.write(json.dumps(answer).encode())
-
-    do_POST = do_PATCH = do_GET
-
-    def log_message(self, format: str, *args: Any) -> None:
-        pass
-
-
 @pytest.fixture
-def fake() -> Iterator[Fake]:
-    with Fake() as fake:
-        thread = threading.Thread(target=fake.serve_forever, args=(0.01,))
-        thread.start()
+def fake(tmp_path: Path) -> Iterator[Fake]:
+    fake = Fake(tmp_path)
+    with api_server(fake.answer, tmp_path):
         yield fake
-        fake.shutdown()
-        thread.join()
+        fake.api._close()
 
 
-def run(fake: Fake, token: str = "token", later: str = "") -> str:
-    api = Api(f"http://127.0.0.1:{fake.server_port}", token, None)
-    return ensure(api, "shop", "mine", KEYS, later=[later])
+def run(fake: Fake, later: str = "") -> str:
+    return ensure(fake.api, "shop", "mine", KEYS, later=[later])
 
 
 def test_the_secret_is_created_with_a_value_for_every_key(fake: Fake) -> None:
@@ -149,8 +129,9 @@ def test_an_api_error_is_reported(fake: Fake, status: int) -> None:
 
 
 def test_an_invalid_token_is_reported(fake: Fake) -> None:
+    (fake.account / "token").write_text("other")
     with pytest.raises(SystemExit, match="returned 401"):
-        run(fake, token="other")
+        run(fake)
 
 
 def test_values_are_long_different_and_need_no_quoting() -> None:
@@ -162,10 +143,3 @@ def test_values_are_long_different_and_need_no_quoting() -> None:
 @pytest.mark.parametrize("secret", [{}, {"data": None}, {"data": {"read-token": ""}}])
 def test_an_empty_value_counts_as_missing(secret: dict[str, Any]) -> None:
     assert missing(secret, ["read-token"]) == ["read-token"]
-
-
-@pytest.mark.parametrize(
-    ("host", "url"), [("10.96.0.1", "https://10.96.0.1:443"), ("fd00::1", "https://[fd00::1]:443")]
-)
-def test_address_of_the_api_server(host: str, url: str) -> None:
-    assert server({"KUBERNETES_SERVICE_HOST": host, "KUBERNETES_SERVICE_PORT": "443"}) == url

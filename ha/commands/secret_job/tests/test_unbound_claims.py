@@ -1,11 +1,8 @@
 """The create-secret Job replaces only claims that never had a volume and that differ from their template."""
 
-import subprocess
-import sys
-
 import pytest
 
-from kube_flask.synth.constructs import unbound_claims
+from ha.commands.secret_job import unbound_claims
 
 LABELS = {"app.kubernetes.io/name": "postgres"}
 CLAIM, POD = "persistentvolumeclaims/data-postgres-0", "pods/postgres-0"
@@ -80,10 +77,3 @@ def test_any_other_claim_stays_with_its_pod(claim, facts):
 
 def test_a_pod_that_has_a_node_stays():
     assert list(deletions(spec("gp3"), spec(None), node="worker")) == [CLAIM]
-
-
-def test_the_script_runs_from_the_files_of_its_config_map(release, tmp_path):
-    for name, text in release.one("ConfigMap", "create-secret")["data"].items():
-        (tmp_path / name).write_text(text)
-    command = [sys.executable, "-S", str(tmp_path / "create_secret.py"), "--help"]
-    assert "--claim" in subprocess.run(command, capture_output=True, text=True, check=True).stdout

@@ -5,8 +5,8 @@ from argparse import Namespace
 
 import pytest
 
-from kube_flask.synth.constructs import create_secret, used_secrets
-from kube_flask.synth.constructs.used_secrets import ANNOTATION
+from ha.commands.secret_job import create_secret, used_secrets
+from ha.commands.secret_job.used_secrets import ANNOTATION
 
 DATA, STORE = "persistentvolumeclaims/data-postgres-0", "persistentvolumeclaims/store-backup-0"
 OTHERS = {name: {"user": name, "password": "{plain}"} for name in ("main-backup", "db-shop")}
@@ -19,7 +19,7 @@ class Cluster:
         self.objects = {path: {"metadata": {}, "status": {"phase": "Bound"}} for path in (DATA, STORE)}
         self.failing = ""
 
-    def call(self, method, path, body=None):
+    def send(self, method, path, body=None):
         path = path.partition("/ns/")[2]
         if path == self.failing:
             return 500, {}
@@ -38,11 +38,6 @@ class Cluster:
 
     def secrets(self):
         return {path.removeprefix("secrets/") for path in self.objects if path.startswith("secrets/")}
-
-    def add_pod(self, phase, secret="main", **metadata):
-        volumes = [{"projected": {"sources": [{"secret": {"name": secret}}]}}]
-        pod = {"metadata": metadata, "spec": {"volumes": volumes}, "status": {"phase": phase}}
-        self.objects["pods/postgres-0"] = pod
 
 
 @pytest.fixture
@@ -88,25 +83,10 @@ def test_the_passphrase_stays_recorded_without_the_setting(cluster):
     assert recorded == ["main,main-backup", "main-backup"]
 
 
-def test_a_running_instance_of_an_earlier_release_protects_the_passwords(cluster):
-    cluster.add_pod("Running")
-    with pytest.raises(SystemExit, match="the pod postgres-0 still has its values"):
-        cluster.run()
-    assert "main" not in cluster.secrets()
-
-
-@pytest.mark.parametrize(
-    "pod",
-    [
-        {"phase": "Pending"},
-        {"phase": "Running", "secret": "old"},
-        {"phase": "Running", "deletionTimestamp": "x"},
-    ],
-)
-def test_other_pods_do_not_block_an_installation(cluster, pod):
-    cluster.add_pod(**pod)
-    cluster.run()
-    assert cluster.secrets() == {"main", *OTHERS}
+def test_the_passphrase_exists_before_any_pod_can_start(cluster):
+    cluster.run(dict(reversed(OTHERS.items())))
+    created = [path for path in cluster.objects if path.startswith("secrets/")]
+    assert created == ["secrets/main-backup", "secrets/main", "secrets/db-shop"]
 
 
 def test_an_unreadable_claim_does_not_pass_for_a_new_one(cluster):
@@ -127,11 +107,11 @@ def test_the_job_waits_for_the_first_claim_but_not_for_ever(cluster, monkeypatch
 
 
 def test_a_cluster_that_denies_changes_to_claims_does_not_fail_the_job(cluster, capsys):
-    call = cluster.call
+    call = cluster.send
     for status in used_secrets.REFUSED:
-        cluster.call = lambda method, *rest, no=status: (no, {}) if method == "PATCH" else call(method, *rest)
+        cluster.send = lambda method, *rest, no=status: (no, {}) if method == "PATCH" else call(method, *rest)
         cluster.run()
         assert "may generate a deleted Secret again" in capsys.readouterr().out
-    cluster.call = lambda method, *rest: (500, {}) if method == "PATCH" else call(method, *rest)
+    cluster.send = lambda method, *rest: (500, {}) if method == "PATCH" else call(method, *rest)
     with pytest.raises(SystemExit, match="returned 500"):
         cluster.run()
