@@ -29,11 +29,13 @@ endif
 
 help: ## list the targets
 	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) | while IFS=$$'\t' read -r t d; do printf '  make %-11s%s\n' "$$t" "$$d"; done
-install: $(PROGRAM) ## put the kube-flask command on PATH [BIN=folder for its symbolic link]
-	@bin="$(BIN)"; [ -n "$$bin" ] || bin=$$([ -w /usr/local/bin ] && echo /usr/local/bin || echo ~/.local/bin); link=$$bin/kube-flask; \
-	  if [ -e "$$link" ] || [ -L "$$link" ]; then case $$(readlink "$$link") in *"/$(PROGRAM)") ;; \
-	    *) echo "$$link is another program: remove it, or choose a folder for this one with make install BIN=..."; exit 1;; esac; fi; \
-	  mkdir -p "$$bin" && ln -sfn "$(CURDIR)/$(PROGRAM)" "$$link" && echo "$$link runs the sources in $(CURDIR)"; \
+install: $(PROGRAM) ## put the kube-flask command and its kubectl plugin on PATH [BIN=folder for their symbolic links]
+	@bin="$(BIN)"; [ -n "$$bin" ] || bin=$$([ -w /usr/local/bin ] && echo /usr/local/bin || echo ~/.local/bin); \
+	  for link in "$$bin"/{kube-flask,kubectl-kube_flask}; do \
+	    if [ -e "$$link" ] || [ -L "$$link" ]; then case $$(readlink "$$link") in *"/$(PROGRAM)") ;; \
+	      *) echo "$$link is another program: remove it, or choose a folder for this one with make install BIN=..."; exit 1;; esac; fi; \
+	    mkdir -p "$$bin" && ln -sfn "$(CURDIR)/$(PROGRAM)" "$$link" && echo "$$link runs the sources in $(CURDIR)" || exit; \
+	  done; \
 	  case :$$PATH: in *:"$$bin":*) ;; *) echo "$$bin is not on PATH: export PATH=\"$$bin:\$$PATH\", and add that line to your shell's profile";; esac
 	@echo "next: kube-flask up creates a local cluster; to use an existing cluster, read docs/how-to/install.md"
 up: $(PROGRAM) ## create a local kind cluster and deploy PostgreSQL and the demo app [IMAGES=auto|pull|build MAJOR=18]

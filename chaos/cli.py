@@ -410,7 +410,7 @@ def _move_volumes(context: CommandContext, args: argparse.Namespace) -> int:
 def _report(context: CommandContext, args: argparse.Namespace) -> int:
     from kube_flask.chaos.report.results_page import report
 
-    return report(context.settings.cluster.root, args)
+    return report(context.settings.cluster.workspace, args)
 
 
 def _mutants(context: CommandContext, args: argparse.Namespace) -> int:

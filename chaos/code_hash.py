@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from kube_flask.base import manifests
+from kube_flask.base import manifests, paths
 from kube_flask.base.content import Stamp, content_key, files_of
 from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.base.settings import Settings
@@ -30,7 +30,7 @@ Object = Mapping[str, Any]
 
 def code_hash(root: Path) -> str:
     """Return the checkout's code hash. It is the same on every machine, and ignores tests and the manual."""
-    inputs = sorted({"dist", *(path for paths in builder.INPUTS.values() for path in paths)})
+    inputs = sorted({"dist", *(path for of_image in builder.INPUTS.values() for path in of_image)})
     files = [
         file
         for path in inputs
@@ -76,10 +76,13 @@ def _difference(default: Settings, actual: Settings) -> str:
 def _is_dist_current(shell: Shell, settings: Settings) -> bool:
     """Return whether dist/ is what synth writes. The hash covers dist/, but the cluster's manifests come from synth."""
     root, stamp = settings.root, Stamp(settings.cache / "dist.key")
-    key = content_key([root / "synth", root / "dist"], root=root)
+    key = content_key([paths.PACKAGE / "synth", root / "dist"], root=paths.IMPORT_ROOT)
     if not stamp.matches(key):
         with TemporaryDirectory() as folder:
-            shell.run([sys.executable, "-m", "synth", "--out", Path(folder, "dist")], cwd=root)
+            shell.run(
+                [sys.executable, "-m", "kube_flask.synth", "--out", Path(folder, "dist")],
+                cwd=paths.IMPORT_ROOT,
+            )
             if manifests.documents(Path(folder, "dist")) != manifests.documents(root / "dist"):
                 return False
         stamp.write(key)

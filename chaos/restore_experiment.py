@@ -20,6 +20,7 @@ from typing import Any
 
 import yaml
 
+from kube_flask.base import paths
 from kube_flask.base.settings import Settings as ClusterSettings
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.chaos.campaign import new_history
@@ -202,8 +203,8 @@ class RestoredCluster:
         }
         options = [word for name, value in overrides.items() for word in ("--set", f"{name}={value}")]
         with TemporaryDirectory() as folder:
-            synth = [sys.executable, "-m", "synth", "--preset", self._settings.preset, *options]
-            self._need(["env", "-C", self._settings.root, *synth, "--out", folder])
+            synth = [sys.executable, "-m", "kube_flask.synth", "--preset", self._settings.preset, *options]
+            self._need(["env", "-C", paths.IMPORT_ROOT, *synth, "--out", folder])
             self._need([*self._restored, "apply", "--server-side", f"--filename={folder}"])
 
     def _status(self) -> list[Mapping[str, Any]]:

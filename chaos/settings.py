@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from kube_flask.base.settings import Settings as ClusterSettings
-from kube_flask.base.settings import cache_dir
+from kube_flask.base.settings import default_settings
 
 
 class SettingsError(ValueError):
@@ -29,7 +29,7 @@ class Settings:
     @property
     def build(self) -> Path:
         """The folder for histories, verdicts and reports."""
-        return self.cluster.root / "build" / "chaos"
+        return self.cluster.workspace / "build" / "chaos"
 
     @property
     def results(self) -> Path:
@@ -39,7 +39,7 @@ class Settings:
     @property
     def published(self) -> Path:
         """The committed results, which only the option --publish writes."""
-        return self.cluster.root / "results" / "results.jsonl"
+        return self.cluster.workspace / "results" / "results.jsonl"
 
     @property
     def lock(self) -> Path:
@@ -48,12 +48,8 @@ class Settings:
 
 
 def from_environment() -> Settings:
-    """Return the settings of this repository on this machine."""
-    root = Path(__file__).resolve().parent.parent
-    return Settings(
-        cluster=ClusterSettings(root=root, cache=cache_dir(os.environ)),
-        pg_password=os.environ.get("PGPASSWORD", ""),
-    )
+    """Return the settings for this machine."""
+    return Settings(cluster=default_settings(), pg_password=os.environ.get("PGPASSWORD", ""))
 
 
 def exclusive_lock(settings: Settings) -> AbstractContextManager[None]:

@@ -11,7 +11,7 @@ scanner=docker/buildkit-syft-scanner:stable-1@sha256:ae4f3b554449e7e25548e7d8ccc
 images() {
   local base image
   mkdir -p build
-  base=$("$python" -c 'from cluster.versions import BASE_PULLED; print(BASE_PULLED)')
+  base=$("$python" -c 'from kube_flask.base.versions import BASE_PULLED; print(BASE_PULLED)')
   docker login "${REGISTRY%%/*}" --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
   # Docker stores the token in a file, so log out on exit.
   trap 'docker logout "${REGISTRY%%/*}"' EXIT

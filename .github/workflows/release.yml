@@ -62,7 +62,7 @@ jobs:
         run: |
           git checkout --quiet "$TAG"
           make .make/python
-          version=$(.venv/bin/python -c 'from synth.settings import RELEASE; print(RELEASE)')
+          version=$(.venv/bin/python -c 'from kube_flask.synth.settings import RELEASE; print(RELEASE)')
           test "$TAG" = "v$version" || { echo "the tag is $TAG, the version is $version"; exit 1; }
           # A rebuild needs a new tag, because nodes do not pull a tag that they already have.
           test "$GITHUB_EVENT_NAME" = push || version=$version-$(date --utc +%Y%m%d%H%M)

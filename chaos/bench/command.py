@@ -35,7 +35,7 @@ from kube_flask.chaos.target import TargetError
 
 def bench(settings: Settings, progress: Progress, args: argparse.Namespace) -> int:
     """Measure what is missing and report. Return FOUND if a checker found a violation in a run of kube-flask."""
-    root = settings.cluster.root
+    root = settings.cluster.workspace
     folder = root / "build" / "bench"
     # Fail before hours of measuring if the records cannot be read.
     records.read(folder / RECORDS)
@@ -73,7 +73,7 @@ def _measure(settings: Settings, ours: KubeFlask, progress: Progress, args: argp
     origin = Origin.of_checkout(cluster.root)
     peer_version = image.version if image else ""
     setup = Setup(facts.version, facts.profile, base, peer_version, code=code, **origin.to_json())
-    folder, published = cluster.root / "build" / "bench", cluster.root / report.PUBLISHED
+    folder, published = cluster.workspace / "build" / "bench", cluster.workspace / report.PUBLISHED
     # Published runs of this code count, also those of another machine.
     records.add(folder / RECORDS, [one for one in records.read(published) if code and one.setup.code == code])
     is_local = ours.is_node_local

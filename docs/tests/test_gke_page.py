@@ -8,8 +8,7 @@ import subprocess
 
 import pytest
 
-from kube_flask.chaos.cli import _parser as chaos
-from kube_flask.cluster_commands import parser as cluster
+from kube_flask.__main__ import parse
 from kube_flask.gke.settings import GkeSettings
 from kube_flask.gke.tests.examples import ROOT
 
@@ -19,7 +18,7 @@ COMMANDS = [shlex.split(line) for line in re.findall(r"^kube-flask ((?!synth).+)
 
 @pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
 def test_every_command_parses(words: list[str]) -> None:
-    args = chaos("it").parse_args(words[1:]) if words[0] == "chaos" else cluster("it").parse_args(words)
+    args = parse(words[0], words[1:])
     assert args.command in words
 
 

@@ -17,7 +17,7 @@ from kube_flask.synth.settings.versions import MAJORS
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
-PRODUCT = ("ha", "cluster", "synth", "kube_flask")
+PRODUCT = ("ha", "synth", "kube_flask")
 INPUTS = ("Dockerfile", "ha/requirements.txt", "kube_flask/images/major", "e2e/lifecycle/Dockerfile")
 """What the image depends on. The product's sources are mounted, so that a change of them needs no build."""
 ISOLATION = (

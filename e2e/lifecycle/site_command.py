@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import subprocess
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-
-from rich.console import Console
 
 import kube_flask.base.kubectl
 from e2e.lifecycle import namespaces
 from e2e.lifecycle.bucket import ROOT
 from e2e.lifecycle.installation import NAMESPACE, Installation
 from e2e.lifecycle.namespaces import Done
-from kube_flask.base.settings import Settings
+from kube_flask.base import paths
 from kube_flask.base.shell import StepFailed
 from kube_flask.commands.site import command
 
@@ -30,12 +30,14 @@ def run(sites: Sequence[Installation], *words: str, typed: str = "") -> Done:
         kube_flask.base.kubectl.subprocess = SimpleNamespace(
             run=stand_in, TimeoutExpired=subprocess.TimeoutExpired
         )
+        # This runs in a process of its own, in an image without kubectl.
+        paths.kubectl = lambda: Path("kubectl")
+        os.environ.update(XDG_CACHE_HOME=str(ROOT / "cache"), COLUMNS="1000")
         parser = argparse.ArgumentParser()
         command.define(parser)
         where = [f"--namespace={NAMESPACE}", *(f"--context={site.cluster}" for site in sites)]
         try:
-            settings = Settings(root=ROOT, cache=ROOT / "cache")
-            return command.run(parser.parse_args([*words, *where]), settings, Console(width=1000))
+            return command.run(parser.parse_args([*words, *where]))
         except StepFailed as failure:
             print(failure, failure.advice, sep="\n")
             return 1

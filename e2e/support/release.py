@@ -126,7 +126,9 @@ def manifests_of(shell: Shell, settings: Settings, commit: str = COMMIT) -> Path
     if commit == COMMIT:
         # Both sides of an upgrade need the same size, and that release's preset `kind` has another.
         sets.append(f"backup.size={PRESETS['kind']['backup']['size']}")
-    manifests.generate(shell, release, settings.preset, [*sets, *AS_IN_PRODUCTION])
+    manifests.generate(
+        shell, release, settings.preset, [*sets, *AS_IN_PRODUCTION], module="synth", import_root=release.root
+    )
     return manifests.folder(release)
 
 

@@ -20,9 +20,23 @@ RUN_IN_PODS = {
 
 
 def named_outside_the_image(*commit):
-    """Return the modules of ha/ that synth/ and cluster/ name or import, at a commit or in this checkout."""
+    """Return the modules of ha/ that synth/ and the command line name or import, at a commit or in this checkout."""
     pattern = r'"ha\.[a-z_.]+"|(-m|from|import) ha\.[a-z_.]+'
-    command = ["git", "-C", ROOT, "grep", "-ohwE", pattern, *commit, "--", "synth", "cluster", ":!*/tests/*"]
+    # The latest release has its command line in cluster/.
+    folders = "synth", "cluster" if commit else "kube_flask"
+    command = [
+        "git",
+        "-C",
+        ROOT,
+        "grep",
+        "-ohwE",
+        pattern,
+        *commit,
+        "--",
+        *folders,
+        ":!*/tests/*",
+        ":!*/conftest.py",
+    ]
     found = subprocess.run(command, capture_output=True, text=True, check=False)
     if found.returncode > 1:
         pytest.skip(found.stderr)

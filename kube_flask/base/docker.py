@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from kube_flask.base import paths
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.waiting import attempts
@@ -127,7 +128,7 @@ def runtime_text() -> str:
     The wrapper runs at every `docker exec`, so it must start quickly. The Python on PATH may be a shim (pyenv adds 0.2
     s per call).
     """
-    _, program = (Path(__file__).parent / "offline" / "runtime_wrapper.py").read_text().split("\n", 1)
+    _, program = (paths.PACKAGE / "offline" / "runtime_wrapper.py").read_text().split("\n", 1)
     return f"#!{os.path.realpath(sys.executable)} -IS\n{program}"
 
 

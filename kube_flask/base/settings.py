@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal, get_args
 
+from kube_flask.base import paths
 from kube_flask.synth.settings import versions
 
 ImageSource = Literal["auto", "pull", "build"]
@@ -26,7 +27,7 @@ class Settings:
     """Describes the Kubernetes cluster and what to deploy on it. All paths are absolute."""
 
     root: Path
-    """The repository root."""
+    """The folder with the images' sources and dist/. Write only to `workspace`."""
     cache: Path
     """Directory for state that persists between runs: built programs, kubeconfigs, manifests and logs."""
     images: ImageSource = "auto"
@@ -64,6 +65,11 @@ class Settings:
     """How long to wait after the apply until a todo can be written and read back."""
 
     @property
+    def workspace(self) -> Path:
+        """The folder that gets build/, wheels/ and results/: the checkout, or the cache for an installed package."""
+        return self.cache if self.root.is_relative_to(paths.PACKAGE) else self.root
+
+    @property
     def state(self) -> Path:
         """Directory for the state that belongs to this cluster only."""
         return self.cache if self.preset == "kind" else self.cache / self.name
@@ -96,8 +102,7 @@ class Settings:
     @property
     def kubectl(self) -> tuple[str, ...]:
         """The command prefix for the project's pinned kubectl, with this cluster's kubeconfig and context."""
-        binary = self.root / ".venv" / "bin" / "kubectl"
-        return (str(binary), f"--kubeconfig={self.kubeconfig}", f"--context={self.context}")
+        return (str(paths.kubectl()), f"--kubeconfig={self.kubeconfig}", f"--context={self.context}")
 
     @property
     def namespaced_kubectl(self) -> tuple[str, ...]:
@@ -122,7 +127,7 @@ class Settings:
 
 def default_settings() -> Settings:
     """Return the settings of a command that has no options for them."""
-    return Settings(root=Path(__file__).resolve().parents[2], cache=cache_dir(os.environ))
+    return Settings(root=paths.ROOT, cache=cache_dir(os.environ))
 
 
 def for_preset(settings: Settings, preset: Preset) -> Settings:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from rich.console import Console
 
+from kube_flask.base import paths
 from kube_flask.base.settings import cache_dir
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.steps import run_steps, selected
@@ -97,7 +98,7 @@ def settings_from_args(args: argparse.Namespace) -> GkeSettings:
     plain = ("region", "name", "machine_type", "nodes_per_zone", "channel", "private_nodes", "images")
     zones = (getattr(args, "zones", None) or "").split(",")
     settings = GkeSettings(
-        root=Path(__file__).resolve().parents[2],
+        root=paths.ROOT,
         cache=cache_dir(os.environ) / "gke",
         until=getattr(args, "until", None),
         project=args.project or "",

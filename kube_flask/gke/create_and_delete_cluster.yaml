@@ -73,7 +73,7 @@ up:
 - name: synth
   title: manifests
   run:
-  - manifests: "{python} -m synth --preset gke --set todo.enabled=true {it} --out {manifests}"
+  - manifests: "{python} -m kube_flask.synth --preset gke --set todo.enabled=true {it} --out {manifests}"
 - name: apply
   title: kubectl apply
   run:

@@ -4,6 +4,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
+from kube_flask.base import paths
 from kube_flask.base.settings import Settings
 
 LABEL = "made-by-kube-flask"
@@ -89,7 +90,7 @@ class GkeSettings(Settings):
     @property
     def kubectl(self) -> tuple[str, ...]:
         """The command prefix for kubectl, with this cluster's kubeconfig and context."""
-        binary = self.own_kubectl or self.root / ".venv" / "bin" / "kubectl"
+        binary = self.own_kubectl or paths.kubectl()
         return (str(binary), f"--kubeconfig={self.kubeconfig}", f"--context={self.context}")
 
     @property

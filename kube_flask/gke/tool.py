@@ -10,6 +10,7 @@ from itertools import takewhile
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
 
+from kube_flask.base import paths
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.steps import duration, relevant_tail
 from kube_flask.gke.settings import GkeSettings
@@ -69,7 +70,7 @@ def output(
     """
     attempts = ATTEMPTS if retry else 1
     while True:
-        code, out, err = _once(shell, command, settings.root, timeout_s)
+        code, out, err = _once(shell, command, paths.IMPORT_ROOT, timeout_s)
         if code == 0:
             return out
         attempts -= 1

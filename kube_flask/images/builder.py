@@ -1,7 +1,11 @@
 """Builds the todo, postgres and pgpool images, and computes their content-hash tags."""
 
 import json
-from collections.abc import Mapping
+import shutil
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
 
 from kube_flask.base import docker
 from kube_flask.base.content import Stamp
@@ -32,7 +36,7 @@ def content_key(settings: Settings, source: Source, target: str, base_image: str
     if not _has_newer_majors(settings, target):
         return packages.key(settings, target, INPUTS[target], base_image)
     dockerfile = newer_majors.dockerfile(newer_majors.origin(source))
-    return packages.key(settings, target, (*INPUTS[target], dockerfile), base_image)
+    return packages.key(settings, target, INPUTS[target], base_image, dockerfile.read_text())
 
 
 def content_tag(settings: Settings, source: Source, target: str, base_image: str) -> str:
@@ -93,12 +97,25 @@ def build(
 
 def _build_image(shell: Shell, settings: Settings, source: Source, target: str, reference: str) -> None:
     args = {"BASE": base.name(source)} | packages.build_args(settings, target)
-    if not _has_newer_majors(settings, target):
-        docker.build(shell, settings.root, reference, target=target, args=args)
-        return
-    newer_majors.require_available(settings, source)
-    docker.build(shell, settings.root, newer_majors.intermediate(DEFAULT), target=target, args=args)
+    with build_context(settings) as context:
+        if not _has_newer_majors(settings, target):
+            docker.build(shell, context, reference, target=target, args=args)
+            return
+        newer_majors.require_available(settings, source)
+        docker.build(shell, context, newer_majors.intermediate(DEFAULT), target=target, args=args)
     newer_majors.add(shell, settings, source, reference)
+
+
+@contextmanager
+def build_context(settings: Settings) -> Iterator[Path]:
+    """Yield a folder with the images' sources and wheels/. Docker's legacy builder cannot read from two folders."""
+    if settings.workspace == settings.root:
+        yield settings.root
+        return
+    with tempfile.TemporaryDirectory(prefix="context-", dir=settings.workspace) as context:
+        shutil.copytree(settings.workspace / "wheels", Path(context, "wheels"))
+        shutil.copytree(settings.root, context, dirs_exist_ok=True)
+        yield Path(context)
 
 
 def _known_cause(log: str, architecture: str) -> StepFailed | None:

@@ -44,9 +44,9 @@ def origin(source: Source) -> Origin:
     return "conda-forge" if may_fall_back and not pgdg_reachable() else "PGDG"
 
 
-def dockerfile(origin: Origin) -> str:
-    """Return the path of the Dockerfile that adds one major version, relative to the repository."""
-    return f"kube_flask/images/major/{origin.lower()}.Dockerfile"
+def dockerfile(origin: Origin) -> Path:
+    """Return the Dockerfile that adds one major version."""
+    return Path(__file__).with_name("major") / f"{origin.lower()}.Dockerfile"
 
 
 def intermediate(major: int) -> str:
@@ -75,7 +75,7 @@ def add(shell: Shell, settings: Settings, source: Source, reference: str) -> Non
 
     """
     majors, chosen = in_image(settings.major), origin(source)
-    file = settings.root / dockerfile(chosen)
+    file = dockerfile(chosen)
     for previous, major in pairwise(majors):
         shell.say(f"adding PostgreSQL {major} from {chosen}")
         args = {"POSTGRES": intermediate(previous), "MAJOR": str(major)}

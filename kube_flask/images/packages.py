@@ -45,10 +45,10 @@ def _added(settings: Settings, target: str, major: int = DEFAULT) -> str:
     return " ".join(of_major(settings, major)) if target == TARGET else ""
 
 
-def key(settings: Settings, target: str, inputs: Sequence[str], base: str) -> str:
-    """Return the content hash of an image's sources, base image and packages."""
+def key(settings: Settings, target: str, inputs: Sequence[str], base: str, *also: str) -> str:
+    """Return the content hash of an image's sources, base image and packages, and of `also`."""
     more = filter(None, (_added(settings, target), settings.updated))
-    return content_key([settings.root / path for path in inputs], base, *more, root=settings.root)
+    return content_key([settings.root / path for path in inputs], base, *also, *more, root=settings.root)
 
 
 def release(target: str, major: int = DEFAULT) -> str:

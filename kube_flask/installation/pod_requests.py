@@ -6,7 +6,7 @@ line.
 
 import base64
 import json
-import re
+import shlex
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -17,17 +17,13 @@ from kube_flask.base.shell import Shell, StepFailed, as_step_failure
 from kube_flask.base.waiting import attempts
 from kube_flask.installation.containers import LOCAL_PSQL, own_container
 from kube_flask.installation.installation import PART_OF, Installation
+from kube_flask.installation.pods import ALL, INSTANCES, POOLERS, exec_arguments, pod_objects
 
 __all__ = ["ALL", "INSTANCES", "POOLERS", "Pods", "Secret", "Task", "encoded"]
 
-INSTANCES, POOLERS = ("postgres", "postgres-reader"), ("pgpool",)
-"""Components, by their label `app.kubernetes.io/name`."""
-ALL = (*INSTANCES, *POOLERS)
 SECRETS_DIR = "/etc/kube-flask/secrets"
 HELPER = "ha.commands.rotation"
 """The module that handles a request inside a pod. It prints what the pod is still waiting for, or nothing."""
-OLDER_RELEASE = re.compile(rf"No module named {HELPER}|KeyError: '(answers|\w+_follows)'")
-"""Matches the errors of a pod whose release is too old to have the HELPER module or to know a request."""
 NO_POD = "there is no such pod"
 KUBECTL_TIMEOUT_S, POLL_S = 45.0, 2.0
 STEP_TIMEOUT_S = 300.0
@@ -72,9 +68,9 @@ class Pods:
     @property
     def status_command(self) -> str:
         """The command with which the user checks this installation's health."""
-        return (
-            f"{self.installation.kubectl_command} exec {self.installation.named('postgres-0')} -- ha status"
-        )
+        installation = self.installation
+        where = f"--namespace={installation.namespace}", f"--name={installation.name}"
+        return shlex.join(["kube-flask", "status", *installation.program[1:], *where])
 
     def kubectl(self, *arguments: str, payload: Any = None) -> str:
         """Run kubectl with `payload` as JSON on its standard input, and return its output."""
@@ -164,8 +160,6 @@ class Pods:
             waiting = "; ".join(f"{pod}: {why}" for pod, why in replies.items() if why)
             if not waiting:
                 return ", ".join(replies)
-            if OLDER_RELEASE.search(waiting):
-                raise StepFailed("some pods run an older release", "upgrade kube-flask first")
             if waiting != shown:
                 self.shell.say(shown := waiting)
         raise StepFailed(
@@ -182,8 +176,9 @@ class Pods:
 
     def active(self, components: Sequence[str]) -> list[Any]:
         """Return the pods of these components that have not terminated."""
-        selector = self.installation.selector(*components)
-        pods = json.loads(self.kubectl("get", "pods", selector, "--output=json"))["items"]
+        pods = pod_objects(
+            self.installation.kubectl(self.shell, log_output=False), self.installation, components
+        )
         return [pod for pod in pods if pod["status"].get("phase") not in ("Failed", "Succeeded")]
 
     def _on_each_pod(self, components: Sequence[str], action: Callable[[Any], str]) -> dict[str, str]:
@@ -201,9 +196,8 @@ class Pods:
             return dict(threads.map(reply, pods))
 
     def _exec(self, pod: Any, *program: str, payload: Any = None) -> str:
-        name, container = pod["metadata"]["name"], own_container(pod)
         return self.kubectl(
-            "exec", "--stdin", name, f"--container={container}", "--", *program, payload=payload
+            *exec_arguments(pod["metadata"]["name"], own_container(pod)), *program, payload=payload
         )
 
 

@@ -3,20 +3,23 @@
 import subprocess
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from kube_flask.base.kubectl import EXEC_EXIT_NOTICE
+from kube_flask.base.kubectl import EXEC_EXIT_NOTICE, Kubectl
 from kube_flask.base.shell import StepFailed, as_step_failure
 from kube_flask.installation.command_line import Invocation
-from kube_flask.installation.containers import WITHOUT_LIBPQ_VARIABLES
-from kube_flask.installation.pod_requests import INSTANCES, POOLERS
+from kube_flask.installation.containers import WITHOUT_LIBPQ_VARIABLES, own_container
+from kube_flask.installation.installation import Installation
 
-__all__ = ["Pod", "list_pods", "pod_of"]
+__all__ = ["ALL", "INSTANCES", "POOLERS", "Pod", "exec_arguments", "list_pods", "pod_objects", "pod_of"]
 
+INSTANCES, POOLERS = ("postgres", "postgres-reader"), ("pgpool",)
+"""Components, by their label `app.kubernetes.io/name`."""
+ALL = (*INSTANCES, *POOLERS)
 POLL_S = 0.1
 
 
@@ -40,9 +43,8 @@ class Pod:
 
     def command(self, *program: str, terminal: bool = False) -> list[str]:
         """Return the command that runs a program in the pod, connected to this process's stdin."""
-        streams = ("--stdin", "--tty") if terminal else ("--stdin",)
-        where = self.name, f"--container={self.container}"
-        return [*self.kubectl, "exec", *streams, *where, "--", *WITHOUT_LIBPQ_VARIABLES, *program]
+        arguments = exec_arguments(self.name, self.container, terminal=terminal)
+        return [*self.kubectl, *arguments, *WITHOUT_LIBPQ_VARIABLES, *program]
 
     def run(
         self, *program: str, stdin: str = "", timeout_s: float, abandon: threading.Event | None = None
@@ -67,6 +69,12 @@ class Pod:
         raise StepFailed(f"no answer within {time.monotonic() - began:.0f} s")
 
 
+def exec_arguments(pod: str, container: str, *, terminal: bool = False) -> tuple[str, ...]:
+    """Return kubectl's arguments that precede a program to run in the container."""
+    streams = ("--stdin", "--tty") if terminal else ("--stdin",)
+    return "exec", *streams, pod, f"--container={container}", "--"
+
+
 def _error_message(stderr: bytes) -> str:
     """Return PostgreSQL's error message, or else the last line that is no continuation of another."""
     lines = stderr.decode(errors="replace").splitlines()
@@ -80,15 +88,20 @@ def _error_message(stderr: bytes) -> str:
 
 def list_pods(invocation: Invocation) -> list[Pod]:
     """Return the PostgreSQL and pooler pods, sorted by name. Raises StepFailed."""
-    kubectl, installation = invocation.kubectl, invocation.installation
-    with as_step_failure(installation.cluster):
-        items = kubectl.get("pods", installation.selector(*INSTANCES, *POOLERS))["items"]
+    kubectl = invocation.kubectl
+    items = pod_objects(kubectl, invocation.installation, ALL)
     return sorted((pod_of(item, tuple(kubectl.command())) for item in items), key=lambda pod: pod.name)
+
+
+def pod_objects(kubectl: Kubectl, installation: Installation, components: Sequence[str]) -> list[Any]:
+    """Return the Pod objects of these components. Raises StepFailed."""
+    with as_step_failure(installation.cluster):
+        return list(kubectl.get("pods", installation.selector(*components))["items"])
 
 
 def pod_of(item: Mapping[str, Any], kubectl: tuple[str, ...]) -> Pod:
     """Convert a Pod object. The container is found by its name, because a service mesh may put its own first."""
-    name = "pgpool" if item["metadata"]["labels"]["app.kubernetes.io/name"] in POOLERS else "postgres"
+    name = own_container(item)
     ports = [
         port for one in item["spec"]["containers"] if one["name"] == name for port in one.get("ports", ())
     ]

@@ -5,7 +5,7 @@ import shutil
 
 from rich.console import Console
 
-from kube_flask.base import docker, manifests
+from kube_flask.base import docker, manifests, paths
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell
 from kube_flask.installation import status as any_cluster
@@ -97,7 +97,7 @@ def print_next_steps(settings: Settings, console: Console) -> None:
     console.print(
         f"\n[bold green]{ready}[/]\n\n"
         f"export KUBECONFIG={shlex.quote(str(settings.kubeconfig))}   [dim]# context {settings.context}[/]\n"
-        f"export PATH={shlex.quote(str(settings.root / '.venv/bin'))}:$PATH   [dim]# provides kubectl[/]\n\n"
+        f"export PATH={shlex.quote(str(paths.kubectl().parent))}:$PATH   [dim]# provides kubectl[/]\n\n"
         f"{watched}"
         f"  {kubectl} delete pod {victim} --grace-period=0 --force   [dim]# {victim} is the primary now[/]\n"
         f"  {kubectl} get pods -w\n"

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from kube_flask.base import paths
 from kube_flask.base.content import Stamp, content_key
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell
@@ -55,16 +56,16 @@ ADDONS = (
 )
 
 
-def key_of(program: Program, root: Path) -> str:
+def key_of(program: Program) -> str:
     """Return a hash of a program's flags and its module's own files. go.sum, one of them, pins the dependencies."""
-    folder = root / "kube_flask" / "offline" / "go" / program.folder
-    return content_key([folder], program.package, program.flags, *program.compiler, root=root)
+    folder = paths.PACKAGE / "offline" / "go" / program.folder
+    return content_key([folder], program.package, program.flags, *program.compiler, root=paths.IMPORT_ROOT)
 
 
 def is_built(settings: Settings, program: Program) -> bool:
     """Return whether the cache holds an up-to-date build of the program."""
     target = settings.cache / "bin" / program.binary
-    return target.exists() and Stamp(target.with_suffix(".key")).matches(key_of(program, settings.root))
+    return target.exists() and Stamp(target.with_suffix(".key")).matches(key_of(program))
 
 
 def ensure(shell: Shell, settings: Settings, program: Program) -> Path:
@@ -77,10 +78,10 @@ def ensure(shell: Shell, settings: Settings, program: Program) -> Path:
     target = settings.cache / "bin" / program.binary
     if is_built(settings, program):
         return target
-    stamp, key = Stamp(target.with_suffix(".key")), key_of(program, settings.root)
+    stamp, key = Stamp(target.with_suffix(".key")), key_of(program)
     draft = target.with_suffix(".building")
     target.parent.mkdir(parents=True, exist_ok=True)
-    folder = settings.root / "kube_flask" / "offline" / "go" / program.folder
+    folder = paths.PACKAGE / "offline" / "go" / program.folder
     go = toolchain(shell)
     options = ["-v", "-trimpath", *program.compiler, "-ldflags", program.flags]
     command: list[str | Path] = ["env", "CGO_ENABLED=0", COLLECTOR, go, "build", *options, "-o", draft]

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
-from kube_flask.base import docker, versions
+from kube_flask.base import docker, paths, versions
 from kube_flask.base.content import content_key
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed
@@ -66,10 +66,10 @@ def name(shell: Shell, settings: Settings, source: Source) -> str:
 
 def _reference(shell: Shell, settings: Settings, source: Source, release: Release) -> str:
     """Return the reference of a locally built image: its Kubernetes version and the hash of all its inputs."""
-    programs = [gobuild.key_of(program, settings.root) for program in release.programs]
+    programs = [gobuild.key_of(program) for program in release.programs]
     base_id = docker.image_id(shell, base.name(source)) or ""
     inputs = [*programs, base_id, *release.debian_packages, *system_images(release)]
-    key = content_key([settings.root / "kube_flask" / "offline" / "node"], *inputs, root=settings.root)
+    key = content_key([paths.PACKAGE / "offline" / "node"], *inputs, root=paths.IMPORT_ROOT)
     return f"kube-flask/node:v{release.version}-{key}"
 
 
@@ -131,7 +131,7 @@ def _start_context(shell: Shell, settings: Settings, release: Release) -> None:
     context = settings.cache / CONTEXT
     if context.exists():
         shutil.rmtree(context)
-    shutil.copytree(settings.root / "kube_flask" / "offline" / "node", context)
+    shutil.copytree(paths.PACKAGE / "offline" / "node", context)
     for folder in COMMANDS:
         (context / folder).mkdir()
     if release.prebuilt:
@@ -163,7 +163,7 @@ def _install_packages(shell: Shell, settings: Settings, release: Release, args: 
     """Build the stages that only install Debian packages, so that `_assemble` finds them in Docker's cache."""
     shell.say("installing the node's Debian packages")
     for target in ("machine-packages", "system-packages"):
-        context = settings.root / "kube_flask" / "offline" / "node"
+        context = paths.PACKAGE / "offline" / "node"
         docker.build(shell, context, _stage(target, release), target=target, args=args)
 
 

@@ -27,14 +27,15 @@ def ensure(shell: Shell, settings: Settings) -> None:
         StepFailed: the download failed, or the architecture is unsupported.
 
     """
-    folder, draft = settings.root / "wheels", settings.root / "build" / "wheels"
-    stamp = Stamp(settings.root / "build" / "wheels.key")
+    folder, draft = settings.workspace / "wheels", settings.workspace / "build" / "wheels"
+    stamp = Stamp(settings.workspace / "build" / "wheels.key")
     fitting = platforms(docker.architecture())
     wanted = content_key([settings.root / r for r in REQUIREMENTS], *fitting, root=settings.root)
     if stamp.matches(f"{wanted}\n{_listing(folder)}"):
         return
     shell.say("downloading the images' Python packages")
     stamp.clear()
+    folder.mkdir(parents=True, exist_ok=True)
     for old in (*folder.glob("*.whl"), *draft.glob("*.whl")):
         old.unlink()
     only = ["--only-binary=:all:", "--python-version", IMAGE_PYTHON]

@@ -33,6 +33,7 @@ def test_the_linked_program_works_from_any_directory(tmp_path: Path) -> None:
     objects = list(yaml.load_all(done.stdout, yaml.CSafeLoader))
     assert (objects[0]["kind"], objects[-1]["kind"]) == ("Namespace", "NetworkPolicy")
     assert "image: corp.example/db/postgres:" in done.stdout
+    assert (tmp_path / "bin" / "kubectl-kube_flask").samefile(words[0])
     assert {path.name for path in tmp_path.iterdir()} == {"bin", "my.yaml"}
 
 

@@ -1,29 +1,16 @@
 """The top-level parser of the `kube-flask` command."""
 
-import sys
+from unittest.mock import Mock
 
 import pytest
 
 from kube_flask.__main__ import main
+from kube_flask.base.kubectl import KubectlError
+from kube_flask.base.shell import StepFailed
+from kube_flask.commands import COMMANDS
+from kube_flask.synth.settings.sources import UsageError
 
-COMMANDS = (
-    "init",
-    "import",
-    "deploy",
-    "up",
-    "status",
-    "psql",
-    "sessions",
-    "report",
-    "down",
-    "grow",
-    "rotate",
-    "restore",
-    "synth",
-    "images",
-    "settings",
-    "chaos",
-)
+NAMES = [command.name for command in COMMANDS]
 
 
 def exit_code(*arguments):
@@ -35,7 +22,7 @@ def exit_code(*arguments):
 @pytest.mark.parametrize("arguments", [(), ("-h",), ("--help",)])
 def test_help_lists_every_command(arguments, capsys):
     assert exit_code(*arguments) == 0
-    assert set(COMMANDS) <= {line.split()[0] for line in capsys.readouterr().out.splitlines() if line.strip()}
+    assert set(NAMES) <= {line.split()[0] for line in capsys.readouterr().out.splitlines() if line.strip()}
 
 
 def test_ctrl_c_while_a_command_is_imported_gives_one_line(capsys, monkeypatch):
@@ -43,10 +30,36 @@ def test_ctrl_c_while_a_command_is_imported_gives_one_line(capsys, monkeypatch):
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr("sys.path", list(sys.path))
         patch.setattr("importlib.import_module", interrupted)
         assert main(["restore", "--test"]) == 130
-    assert capsys.readouterr().err == "kube-flask restore: interrupted\n"
+    assert capsys.readouterr().err == "interrupted\n"
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_every_command_has_a_help(name, capsys):
+    assert exit_code(name, "--help") == 0
+    assert f"kube-flask {name}" in capsys.readouterr().out.partition("\n")[0]
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "message"),
+    [
+        (StepFailed("no primary", "wait"), 1, "no primary\ntry: wait"),
+        (StepFailed("role \x1b[2J"), 1, r"role \x1b[2J"),
+        (KubectlError(["get"], "forbidden"), 1, "forbidden"),
+        (UsageError("a is not a setting"), 2, "rotate: a is not a setting"),
+        (KeyboardInterrupt(), 130, "interrupted; run the same command again to resume"),
+    ],
+)
+def test_a_failure_becomes_one_message_and_an_exit_code(error, code, message, capsys, monkeypatch):
+    monkeypatch.setattr("kube_flask.commands.rotate.command.run", Mock(side_effect=error))
+    assert main(["rotate"]) == code
+    assert capsys.readouterr() == ("", f"{message}\n")
+
+
+def test_options_that_do_not_go_together_show_the_commands_usage(capsys):
+    assert exit_code("report", "--out=-") == 2
+    assert "kube-flask report: error: --out needs a file name" in capsys.readouterr().err
 
 
 def test_version(capsys):
@@ -57,11 +70,10 @@ def test_version(capsys):
 def test_an_unknown_command_exits_with_2_and_lists_the_commands(capsys):
     assert exit_code("upp") == 2
     error = capsys.readouterr().err
-    assert all(command in error for command in COMMANDS)
+    assert all(command in error for command in NAMES)
 
 
-def test_the_remaining_arguments_go_to_the_commands_own_parser(capsys, monkeypatch):
-    monkeypatch.setattr("sys.path", list(sys.path))
+def test_the_remaining_arguments_go_to_the_commands_own_parser(capsys):
     assert exit_code("up", "--help") == 0
     text = " ".join(capsys.readouterr().out.split())
     assert text.startswith("usage: kube-flask up ")

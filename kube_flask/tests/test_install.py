@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -13,10 +14,16 @@ from pathlib import Path
 import pytest
 import yaml
 
+from kube_flask.base.settings import default_settings
+from kube_flask.images import builder
+from kube_flask.offline import gobuild
+from kube_flask.offline.sources import Source
+
 pytestmark = pytest.mark.install
 
 ROOT = Path(__file__).parents[2]
-FOLDERS = ("app", "chaos", "cluster", "ha", "synth")
+FOLDERS = ("app", "chaos", "ha", "synth")
+LINKS = ("kube_flask/chaos", "kube_flask/synth")
 IGNORED = (
     "app/local.sqlite3",
     "ha/__pycache__/old.pyc",
@@ -40,6 +47,38 @@ while [ $# -gt 0 ]; do
 done
 exit 0
 """
+
+WITHOUT_DOCKER = """\
+import sys
+
+path = list(sys.path)
+from kube_flask.__main__ import COMMANDS, command_parser
+from kube_flask.base import docker, manifests
+from kube_flask.base.shell import Shell
+from kube_flask.chaos.settings import from_environment
+from kube_flask.images import builder
+from kube_flask.offline import gobuild
+from kube_flask.offline.sources import Source
+
+for command in COMMANDS:
+    command_parser(command.name)
+settings = from_environment().cluster
+shell = Shell(settings.logs / "test.log")
+shell.run([*settings.kubectl, "kustomize", "--help"])
+manifests.ensure(shell, settings, {"postgres": "1"})
+docker.runtime_text()
+with builder.build_context(settings) as context:
+    for line in (context / "Dockerfile").read_text().splitlines():
+        if line.startswith("COPY") and "--from" not in line:
+            assert all(list(context.glob(source)) for source in line.split()[1:-1]), line
+    assert (context / "wheels/a.whl").exists() and (context / ".dockerignore").exists()
+assert not context.exists() and sys.path == path
+print(from_environment().build)
+for target in builder.INPUTS:
+    print(builder.content_key(settings, Source("pull", ""), target, ""))
+print(gobuild.key_of(gobuild.KIND))
+"""
+"""Uses the package's files as `up` does, and prints where chaos runs write, and the content hashes."""
 
 USERS_APP = """\
 import sys
@@ -71,10 +110,9 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A git repository with the current files, plus ignored and untracked files that must not be published."""
     folder = tmp_path_factory.mktemp("checkout")
     names = run("git", "-C", ROOT, "ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
-    for name in (name for name in names if (ROOT / name).is_file()):
+    for name in (name for name in names if (ROOT / name).is_file() or name in LINKS):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes((ROOT / name).read_bytes())
-        (folder / name).chmod((ROOT / name).stat().st_mode)
+        shutil.copy(ROOT / name, folder / name, follow_symlinks=False)
     git = ("git", "-C", folder, "-c", "user.name=a", "-c", "user.email=a@example.org")
     run(*git, "init", "--quiet")
     run(*git, "add", ".")
@@ -136,14 +174,24 @@ def test_the_same_wheel_comes_from_git_and_from_an_sdist(
 def test_a_wheel_holds_what_git_tracks_and_no_test(wheel: Path) -> None:
     names = zipfile.ZipFile(wheel).namelist()
     assert {name.partition("/")[0].partition("-")[0] for name in names} == {"kube_flask"}
-    assert "kube_flask/platform/synth/settings/model.py" in names
+    assert "kube_flask/synth/settings/model.py" in names
+    assert "kube_flask/data/Dockerfile" in names
     assert not [name for name in names for other in (*IGNORED, UNTRACKED, "tests/") if other in name]
+
+
+def test_a_wheel_holds_each_source_once_and_unchanged(wheel: Path) -> None:
+    files = zipfile.ZipFile(wheel)
+    names = [name for name in files.namelist() if name.startswith("kube_flask/")]
+    sources = [(ROOT / name.removeprefix("kube_flask/data/")).resolve() for name in names]
+    assert len(set(sources)) == len(names)
+    assert [
+        name for name, source in zip(names, sources, strict=True) if files.read(name) != source.read_bytes()
+    ] == []
 
 
 def test_the_installed_wheel_generates_the_committed_manifests(
     wheel: Path, python: Path, tmp_path: Path
 ) -> None:
-    """Several commands start concurrently with an empty cache, to test the first-run copy as well."""
     run(python, "-m", "pip", "install", "--quiet", wheel)
     before = installed(python)
     assert not {name.partition("/")[0] for name in before} & {
@@ -154,27 +202,33 @@ def test_the_installed_wheel_generates_the_committed_manifests(
     }
     environment = {"PATH": os.defpath, "HOME": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path / "cache")}
     program = python.parent / "kube-flask"
-    commands = (
-        ["synth"],
-        ["settings"],
-        *(
-            [name, "--help"]
-            for name in ("up", "down", "status", "images", "import", "psql", "sessions", "report")
-        ),
-    )
-    starts = [
-        subprocess.Popen(
-            [program, *command], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True
-        )
-        for command in commands
-    ]
-    output = [start.communicate()[0] for start in starts]
-    assert [start.returncode for start in starts] == [0] * len(commands)
-    assert all("usage:" in help for help in output[2:])
-    assert len(list((tmp_path / "cache" / "kube-flask" / "program").iterdir())) == 1
+    run(program, "synth", cwd=tmp_path, env=environment)
+    assert "postgres.nodes" in run(program, "settings", cwd=tmp_path, env=environment)
+    assert not (tmp_path / "cache" / "kube-flask").exists()
     for name in (path.name for path in (ROOT / "dist").iterdir()):
         assert (tmp_path / "dist" / name).read_bytes() == (ROOT / "dist" / name).read_bytes()
     assert installed(python) == before
+
+
+def test_the_installed_package_has_all_that_up_needs_and_writes_only_to_the_cache(
+    python: Path, tmp_path: Path
+) -> None:
+    before = installed(python)
+    environment = {"PATH": os.defpath, "HOME": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    (tmp_path / "cache/kube-flask/wheels").mkdir(parents=True)
+    (tmp_path / "cache/kube-flask/wheels/a.whl").touch()
+    found = run(python, "-c", WITHOUT_DOCKER, cwd=tmp_path, env=environment).splitlines()
+    keys = [
+        builder.content_key(default_settings(), Source("pull", ""), target, "") for target in builder.INPUTS
+    ]
+    assert found == [str(tmp_path / "cache/kube-flask/build/chaos"), *keys, gobuild.key_of(gobuild.KIND)]
+    assert installed(python) == before
+
+
+def test_kubectl_runs_the_command_as_a_plugin(python: Path, tmp_path: Path) -> None:
+    environment = {"PATH": str(python.parent), "HOME": str(tmp_path)}
+    run("kubectl", "kube-flask", "init", cwd=tmp_path, env=environment)
+    assert (tmp_path / "my.yaml").exists()
 
 
 def objects(folder: Path) -> dict[tuple[str, str], dict]:
@@ -202,13 +256,11 @@ def test_the_example_gives_its_deployment_the_roles_secret(python: Path, tmp_pat
     assert ("Deployment", "todo") not in made
 
 
-def test_the_library_imports_no_top_level_package_of_the_repository(wheel: Path) -> None:
+def test_the_package_imports_no_top_level_package_of_the_repository(wheel: Path) -> None:
     """Covers the imports inside functions too, which the tests above may not reach."""
     files = zipfile.ZipFile(wheel)
     assert "kube_flask/py.typed" in files.namelist()
-    modules = [name for name in files.namelist() if re.fullmatch(r"kube_flask/(_synth/.*|\w+)\.py", name)]
-    # This script is only copied into a ConfigMap.
-    modules.remove("kube_flask/_synth/constructs/create_secret.py")
+    modules = [name for name in files.namelist() if re.fullmatch(r"kube_flask/(?!data/).*\.py", name)]
     pattern = re.compile(rf"^ *(from|import) ({'|'.join(FOLDERS)})\b", re.MULTILINE)
     assert [name for name in modules if pattern.search(files.read(name).decode())] == []
 
@@ -228,7 +280,7 @@ def test_a_missing_extra_is_reported_with_the_pip_command(python: Path, tmp_path
         check=False,
     )
     assert (done.returncode, done.stderr.count("\n")) == (2, 1)
-    assert "chaos needs " in done.stderr
+    assert "chaos: needs " in done.stderr
     assert "-m pip install 'kube-flask[chaos]'`" in done.stderr
 
 

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-import kube_flask.cluster_commands as cluster_command
 import kube_flask.synth.__main__ as synth_command
 from kube_flask.__main__ import main
+from kube_flask.base.shell import StepFailed
+from kube_flask.offline import sources
 from kube_flask.synth.constructs.chart_settings import settings_for_chart
 from kube_flask.synth.settings import RELEASE, published_images
 from kube_flask.synth.settings.load import load
@@ -24,7 +25,6 @@ PUBLISHED = {"images.registry": "pub.example/kf", "images.tag.postgres": f"{RELE
 @pytest.fixture(autouse=True)
 def _empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("sys.path", list(sys.path))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
 
@@ -38,11 +38,15 @@ def written(monkeypatch):
 
 
 @pytest.fixture
-def options(monkeypatch):
-    """The options with which a cluster command would run."""
+def files(monkeypatch):
+    """The settings files from which `up` and `images` would build."""
     found = []
-    for name in ("_run", "_run_on_gke"):
-        monkeypatch.setattr(cluster_command, name, lambda args, console: found.append(args) or 0)
+
+    def stop(settings):
+        found.extend(file.name for file in settings.files)
+        raise StepFailed("stopped before the first step")
+
+    monkeypatch.setattr(sources, "choose", stop)
     return found
 
 
@@ -116,77 +120,56 @@ def test_synth_reports_a_missing_my_yaml_and_refuses_a_broken_link(written, caps
     assert main(["synth"]) == 2
 
 
-def test_the_modules_that_make_runs_ignore_my_yaml(written, options):
+def test_the_cdk8s_app_that_make_runs_ignores_my_yaml(written):
     MY.write_text("namespace: shop")
-    assert (synth_command.main([]), cluster_command.main(["up"]), cluster_command.main(["rotate"])) == (
-        0,
-        0,
-        0,
-    )
-    assert (written[0].namespace, options[0].settings, options[1].namespace) == ("kube-flask", [], None)
+    assert synth_command.main([]) == 0
+    assert written[0].namespace == "kube-flask"
+
+
+@pytest.mark.parametrize("target", ["up", "images", "status"])
+def test_make_names_a_preset_so_that_my_yaml_is_not_read(target):
+    assert f"-m kube_flask {target} --preset kind" in (ROOT / "Makefile").read_text()
 
 
 @pytest.mark.parametrize(
     ("command", "expected"),
     [
-        ("up", {"settings": [MY]}),
-        ("images", {"settings": [MY]}),
-        ("deploy --context c", {"settings": [MY]}),
-        ("up --preset kind", {"settings": []}),
-        ("up --on gke", {"settings": []}),
-        ("images --settings b", {"settings": [Path("b")]}),
-        ("rotate", {"namespace": "shop", "name": "a"}),
-        ("grow 20Gi", {"namespace": "shop", "name": "a"}),
-        ("restore --database a --at latest", {"namespace": "shop", "name": "a"}),
-        ("status", {"namespace": "shop", "name": "a"}),
-        ("status --preset single-node", {"namespace": None}),
-        ("rotate --namespace b", {"namespace": "b", "name": None}),
-        ("rotate --name b", {"namespace": None, "name": "b"}),
+        ("up", ["my.yaml"]),
+        ("images", ["my.yaml"]),
+        ("up --preset kind", []),
+        ("images --preset kind", []),
+        ("images --settings b", ["b"]),
     ],
 )
-def test_cluster_commands_read_my_yaml(options, capsys, command, expected):
-    MY.write_text("{namespace: shop, name: a, misspelt: 1}")
+def test_up_and_images_read_my_yaml_unless_an_option_names_other_settings(files, capsys, command, expected):
+    for file in (MY, Path("b")):
+        file.write_text("timing: safe")
     main(command.split())
-    assert expected.items() <= vars(options[0]).items()
-    assert ("using the" in capsys.readouterr().err) is (
-        [MY] in expected.values() or "shop" in expected.values()
-    )
-
-
-def test_status_still_shows_the_kind_cluster_if_there_is_one(options):
-    MY.write_text("namespace: shop")
-    Path("cache/kube-flask").mkdir(parents=True)
-    Path("cache/kube-flask/kubeconfig").touch()
-    main(["status"])
-    main(["status", "--context", "c"])
-    assert [args.namespace for args in options] == [None, "shop"]
-
-
-@pytest.mark.parametrize("text", ["namespace: [", "namespace: [a]", "namespace: ''"])
-def test_an_unreadable_namespace_is_not_guessed(options, text):
-    MY.write_text(text)
-    with pytest.raises(SystemExit, match="pass --namespace"):
-        main(["rotate"])
+    assert "stopped before the first step" in capsys.readouterr().err
+    assert files == expected
 
 
 @pytest.mark.parametrize(
     ("text", "words", "message"),
     [
-        ("images: {registry: a}", [], "2"),
-        ("images: {registry: a}", ["--context="], "there is no context ; available: only"),
+        ("images: {registry: a}", [], "choose a cluster with --context"),
+        ("images: {registry: a}", ["--context="], "there is no context ; available: current, second"),
         ("images: {registry: a}", ["--context=other"], "there is no context other"),
-        (None, ["--context=only"], "there is no my.yaml"),
-        ("namespace: a", ["--context=only"], "images.registry is not set"),
-        ("postgres: {node: 5}", ["--context=only"], "postgres.node is not a setting"),
+        (None, ["--context=current"], "there is no my.yaml"),
+        ("namespace: a", ["--context=current"], "images.registry is not set"),
+        ("postgres: {node: 5}", ["--context=current"], "postgres.node is not a setting"),
     ],
 )
-def test_deploy_never_guesses_the_context_or_the_settings(text, words, message):
-    config = {"contexts": [{"name": "only", "context": {"cluster": "c"}}], "current-context": "only"}
+def test_deploy_never_guesses_the_context_or_the_settings(text, words, message, capsys):
+    config = {
+        "contexts": [{"name": name, "context": {"cluster": name}} for name in ("current", "second")],
+        "current-context": "current",
+    }
     Path("kubeconfig").write_text(json.dumps(config))
     if text:
         MY.write_text(text)
-    with pytest.raises(SystemExit, match=message):
-        main(["deploy", *words])
+    assert main(["deploy", *words]) != 0
+    assert message in capsys.readouterr().err
     assert not Path("dist").exists()
 
 
@@ -214,6 +197,6 @@ def test_a_release_uses_its_images_unless_the_settings_need_others(written, caps
 @pytest.mark.usefixtures("release")
 def test_the_library_uses_a_releases_images_too():
     main(["init"])
-    sources = MY, {"todo": {"enabled": False}}, {"images": {"registry": "corp.example"}}
-    registries = [settings_for_chart(source, None).images.registry for source in sources]
+    given = MY, {"todo": {"enabled": False}}, {"images": {"registry": "corp.example"}}
+    registries = [settings_for_chart(source, None).images.registry for source in given]
     assert registries == ["pub.example/kf", "pub.example/kf", "corp.example"]

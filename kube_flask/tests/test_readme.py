@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from kube_flask.cluster_commands import parser
+from kube_flask.__main__ import parse
 from kube_flask.gke.tests.recorded import parts
 
 pytestmark = pytest.mark.install
@@ -30,7 +30,7 @@ NO_COMMANDS = "yaml", "text"
 TIMEOUT_S = 300
 
 CLONE = "git clone ADDRESS-OF-THIS-REPOSITORY kube-flask", "cd kube-flask"
-MAKE = {"make up": "-m kube_flask.cluster_commands up", "make test": "-m pytest e2e"}
+MAKE = {"make up": "-m kube_flask up", "make test": "-m pytest e2e"}
 """Each make command, and a part of what its dry run must print."""
 CDK8S = "cdk8s synth && kubectl apply -f dist"
 PIPX, INIT = "pipx install --python python3.15 git+https://ADDRESS-OF-THIS-REPOSITORY", "kube-flask init"
@@ -135,7 +135,8 @@ def test_cdk8s_synth_reads_my_yaml(clone):
 @pytest.mark.parametrize("command", [IMAGES, DEPLOY])
 def test_the_commands_that_need_docker_parse(command):
     """e2e/test_init_and_deploy.py runs pipx, init and deploy."""
-    assert parser("kube-flask").parse_args(shlex.split(command)[1:]).command in command
+    _, name, *options = shlex.split(command)
+    assert parse(name, options).command == name
 
 
 def test_pytest_collects_the_e2e_tests(clone):

@@ -1,6 +1,6 @@
 """The settings file that the `kube-flask` command reads unless an option names other settings.
 
-`python -m synth` and `python -m cluster`, which `make` and the tests run, never read it.
+`make` and the tests name a preset or run `python -m synth`, so they never read it.
 """
 
 from __future__ import annotations

@@ -99,7 +99,7 @@ def test_the_parameter_table_was_read_from_each_version(major):
 def test_no_source_file_but_the_table_names_a_major_version():
     files = [
         path
-        for folder in ("synth", "cluster")
+        for folder in ("synth", "kube_flask")
         for pattern in ("*.py", "*.sh", "*.j2", "*Dockerfile")
         for path in (ROOT / folder).rglob(pattern)
         if "tests" not in path.relative_to(ROOT).parts and path != ROOT / "synth/settings/versions.py"

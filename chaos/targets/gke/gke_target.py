@@ -23,6 +23,7 @@ import requests
 import yaml
 from jinja2 import StrictUndefined, Template
 
+from kube_flask.base import paths
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.chaos.clients.postgres import Login
 from kube_flask.chaos.deadlines import DEADLINES
@@ -145,7 +146,7 @@ class GkeTarget(KubernetesTarget):
             self._tool.run(kubectl(s, *wait, f"--timeout={WAIT_S}s"), WAIT_S + CALL_S)
         script = f"mkdir -p {WORK}/src {WORK}/runs && tar --extract --no-same-owner --directory={WORK}/src"
         unpack = into_pod(s, f"job/{JOB}", "sh", "-c", script, stdin="")
-        self._tool.run(replace(unpack, piped=packed(s.root)))
+        self._tool.run(replace(unpack, piped=packed(paths.IMPORT_ROOT)))
         return node
 
     def _apply(self, manifest: Mapping[str, Any]) -> None:

@@ -72,7 +72,7 @@ def test_the_model_checker_is_not_shipped_and_no_shipped_code_imports_it(
     # Stub hatchling, which is installed only in the isolated environment of a build.
     hooks = SimpleNamespace(BuildHookInterface=list)
     monkeypatch.setitem(sys.modules, "hatchling.builders.hooks.plugin.interface", hooks)
-    names = runpy.run_path(str(root / "kube_flask/shipped.py"))["tracked"](root, ("ha",))
+    names = runpy.run_path(str(root / "hatch_build.py"))["tracked"](root, ("ha",))
     assert "ha/quorum/vote.py" in names
     assert [name for name in names if name.startswith(MODEL_CHECKER)] == []
     imports = re.compile(r"^\s*(from|import) ha\.quorum(\.| import .*\b)model\b", re.MULTILINE)

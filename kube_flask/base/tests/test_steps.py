@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from kube_flask.base.settings import Settings, cache_dir
+from kube_flask.__main__ import parse
+from kube_flask.base.settings import Settings, cache_dir, exclusive_lock
 from kube_flask.base.shell import Shell, StepFailed, short
 from kube_flask.base.steps import Step, duration, relevant_tail, run_steps, selected
-from kube_flask.cluster_commands import exclusive_lock, parser
 from kube_flask.kind import up_steps
 from kube_flask.offline.sources import Source
 
@@ -95,9 +95,7 @@ def test_a_command_that_hangs_is_missing_or_fails_returns_no_output(tmp_path: Pa
 
 
 def test_a_child_process_dies_with_its_parent(tmp_path: Path) -> None:
-    code = (
-        f"from cluster.shell import Shell; Shell(__import__('pathlib').Path({str(tmp_path / 'log')!r})).run("
-    )
+    code = f"from kube_flask.base.shell import Shell; Shell(__import__('pathlib').Path({str(tmp_path / 'log')!r})).run("
     code += f"['sh', '-c', 'echo $$ > {tmp_path}/pid; exec sleep 60'])"
     with subprocess.Popen([sys.executable, "-c", code]) as caller:
         deadline = time.monotonic() + 60
@@ -126,5 +124,5 @@ def test_cache_dir(environment: dict[str, str], end: str) -> None:
 
 def test_an_invalid_flag_value_is_rejected_with_the_choices(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
-        parser().parse_args(["up", "--images", "maybe"])
+        parse("up", ["--images", "maybe"])
     assert "auto" in capsys.readouterr().err

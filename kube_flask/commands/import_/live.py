@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import gzip
 import json
-import os
 import tempfile
 from collections.abc import Mapping
 from dataclasses import replace
@@ -13,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from kube_flask.base.kubectl import Kubectl, KubectlError
-from kube_flask.base.settings import Settings, cache_dir
+from kube_flask.base.settings import default_settings
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.commands.import_ import workloads
 from kube_flask.commands.import_.documents import parse_documents
@@ -24,14 +23,13 @@ from kube_flask.synth.settings.sources import UsageError
 
 __all__ = ["connect", "data", "helm_release", "live_release", "stateful_set"]
 
-ROOT = Path(__file__).resolve().parents[3]
 USERNAMES = "--output=go-template={{.data.usernames | base64decode}}"
 CHART_LABEL = r"--output=jsonpath={.metadata.labels.helm\.sh/chart}"
 
 
 def connect(kubeconfig: Path | None, context: str | None) -> Kubectl:
     """Return a kubectl for the cluster that the options select. Raises UsageError."""
-    settings = Settings(root=ROOT, cache=cache_dir(os.environ))
+    settings = default_settings()
     with tempfile.TemporaryDirectory(prefix="kube-flask-import-") as folder:
         try:
             selected = contexts.select(

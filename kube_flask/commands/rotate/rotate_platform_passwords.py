@@ -68,7 +68,7 @@ class PlatformRotation:
 
     @classmethod
     def of(cls, pods: Pods, secret: str, declared: Mapping[str, Any]) -> "PlatformRotation":
-        """Determine which roles to rotate, and check that every pod supports rotation. Raises StepFailed."""
+        """Determine which roles to rotate. Raises StepFailed."""
         roles = {TODO: declared[TODO]} if TODO in declared and not declared[TODO]["secret"] else {}
         if EXPORTER in declared and pods.get("statefulset", pods.installation.named(EXPORTER)):
             exporter_secret = pods.secret(declared[EXPORTER]["secret"])
@@ -79,10 +79,6 @@ class PlatformRotation:
             roles = {
                 name: role for name, role in roles.items() if rotation_keys.twin_password(name) in values
             }
-        for pod in pods.active((*ALL, *roles)):
-            if not _mounts(pod, rotation_keys.STAGE):
-                name = pod["metadata"]["name"]
-                raise StepFailed(f"the pod {name} runs an older release; upgrade kube-flask first")
         return cls(secret, roles)
 
     def tasks(self, pods: Pods) -> list[Task]:
@@ -188,10 +184,3 @@ class PlatformRotation:
             pods.wait_for_all(ALL, {"do": "settle"})
         elif stage == DONE:
             pods.wait_for_revoked_login(LOOKUP_TWIN)
-
-
-def _mounts(pod: Any, key: str) -> bool:
-    sources = (
-        source for one in pod["spec"]["volumes"] for source in one.get("projected", {}).get("sources", ())
-    )
-    return any(item["key"] == key for source in sources for item in source.get("secret", {}).get("items", ()))

@@ -12,6 +12,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import redirect_stderr
 from pathlib import Path
 from typing import Any
 
@@ -70,7 +71,8 @@ class Tools:
         """Run `kube-flask ... --on gke`. Recorded commands that did not run remain in `left`."""
         self.left = list(answers)
         try:
-            return main([*words, *ON, *(("--images", "build") if words[0] == "up" else ())])
+            with redirect_stderr(sys.stdout):
+                return main([*words, *ON, *(("--images", "build") if words[0] == "up" else ())])
         except SystemExit as refusal:
             print(refusal)
             return 1

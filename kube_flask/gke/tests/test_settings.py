@@ -64,11 +64,14 @@ def test_names_follow_from_project_region_and_name() -> None:
     ],
 )
 def test_invalid_option_combinations_are_rejected_with_a_one_line_error(
-    words: list[str], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    words: list[str],
+    message: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    with pytest.raises(SystemExit) as refusal:
-        main(words)
-    assert message in str(refusal.value)
-    assert "\n" not in str(refusal.value)
+    assert main(words) == 1
+    (line,) = capsys.readouterr().err.splitlines()
+    assert message in line
     assert not list(tmp_path.glob("kube-flask/gke/*"))

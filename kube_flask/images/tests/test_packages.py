@@ -25,7 +25,7 @@ WITH = replace(PLAIN, packages=(VECTOR,))
 
 
 def settings_from(*words: str) -> Settings:
-    return with_image_settings(parser().parse_args(words), PLAIN)
+    return with_image_settings(parse(words[0], words[1:]), PLAIN)
 
 
 def test_settings_come_from_a_file_and_the_command_line(tmp_path: Path) -> None:

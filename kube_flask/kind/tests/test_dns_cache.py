@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from kube_flask.base.tests.test_presets import FOUR, Recorded
 from kube_flask.kind import kind_cluster
 from kube_flask.kind.dns_cache import with_cache
+from kube_flask.kind.tests.test_presets import FOUR, Recorded
 from kube_flask.offline.sources import Source
 
 KUBEADM = """.:53 {

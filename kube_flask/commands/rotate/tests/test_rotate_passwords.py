@@ -203,13 +203,6 @@ def test_an_unknown_or_incomplete_stage_is_rejected(cluster: Cluster, stage: str
     assert cluster.done == []
 
 
-def test_pods_of_an_older_release_are_reported_before_any_write(cluster: Cluster) -> None:
-    cluster.volumes = [{"name": "tmp", "emptyDir": {}}]
-    with pytest.raises(StepFailed, match="a-pod runs an older release; upgrade kube-flask first"):
-        cluster.rotate()
-    assert cluster.done == []
-
-
 def test_no_secret_appears_on_a_command_line_the_screen_or_in_a_log(cluster: Cluster) -> None:
     shown = ""
     for role, finish in ((None, False), ("shop", False), ("shop", True)):

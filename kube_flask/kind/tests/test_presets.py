@@ -6,11 +6,12 @@ from typing import Any
 import pytest
 
 import kube_flask.synth.settings.presets
+from kube_flask.__main__ import parse
 from kube_flask.base import manifests
 from kube_flask.base.kubectl import Kubectl
 from kube_flask.base.settings import PRESETS, Settings, for_preset
 from kube_flask.base.shell import Shell, StepFailed
-from kube_flask.cluster_commands import _synth_options, parser
+from kube_flask.commands.shared_options import build_settings
 from kube_flask.images import builder
 from kube_flask.kind import apply, health, kind_cluster, status
 from kube_flask.kind.health import Facts
@@ -67,8 +68,8 @@ def test_the_default_preset_keeps_its_state_in_the_cache_root() -> None:
 @pytest.mark.parametrize("command", ["up", "status", "down"])
 def test_suggested_commands_include_the_preset(command: str) -> None:
     program, *words = ONE.words(command).split()
-    assert (program, parser().parse_args(words).preset) == ("kube-flask", "single-node")
-    assert parser().parse_args([command]).preset is None
+    assert (program, parse(command, words[1:]).preset) == ("kube-flask", "single-node")
+    assert parse(command, []).preset is None
     assert FOUR.words(command) == f"kube-flask {command}"
 
 
@@ -157,9 +158,8 @@ def test_another_backup_size_replaces_only_the_stateful_set(
 
 
 def test_set_options_reach_synth_and_do_not_persist(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "synth").mkdir()
     plain = Settings(root=tmp_path, cache=tmp_path)
-    with_set = replace(plain, synth=_synth_options(parser().parse_args(["up", "--set", "timing=safe"])))
+    with_set = replace(plain, synth=build_settings(parse("up", ["--set", "timing=safe"])).synth)
     shell = Recorded(tmp_path / "log")
 
     def write(command: Sequence[str | Path], **options: Any) -> None:

@@ -8,5 +8,8 @@ import pytest
 
 @pytest.mark.full
 def test_the_commands_do_not_import_cdk8s():
-    check = "import sys, kube_flask.cluster_commands, kube_flask.commands.sessions.command; sys.exit('jsii' in sys.modules)"
+    check = (
+        "import sys; from kube_flask.__main__ import COMMANDS, command_parser; "
+        "[command_parser(command.name) for command in COMMANDS]; sys.exit('jsii' in sys.modules)"
+    )
     assert subprocess.run([sys.executable, "-c", check], check=False).returncode == 0
