@@ -10,6 +10,7 @@ from e2e.support.release import COMMIT
 
 ROOT = Path(__file__).parents[2]
 RUN_IN_PODS = {
+    "ha.commands.clone",
     "ha.commands.partial_restore",
     "ha.commands.rotation",
     "ha.issuer",

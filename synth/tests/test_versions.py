@@ -16,6 +16,7 @@ P = "postgres.parameters."
 NUMBER = re.compile(rf"(?<![\w.])(?:pg)?(?:{'|'.join(map(str, MAJORS))})(?!\w)")
 """Matches a major version as a number, in a path or in a package name, but not as part of 0.17.1."""
 UNRELATED = {
+    ("synth/settings/spellings.py", "WHOLE_NUMBER"),
     ("kube_flask/commands/import_/release.py", "DEFAULT_MAJOR_SINCE"),
     ("synth/constructs/restore_test.py", "MINUTE = 17"),
     ("synth/settings/timing.py", "postgresql-repmgr 17"),

@@ -8,6 +8,7 @@ import pytest
 import yaml
 
 from ha.tests.local_postgres import local_postgres
+from kube_flask.__main__ import main
 from kube_flask.commands.import_ import command, workloads
 from kube_flask.commands.import_.pg_hba import lost_restrictions
 from kube_flask.commands.import_.release import Release
@@ -123,7 +124,7 @@ def test_any_other_restriction_stops_the_import(lines, why, tmp_path, monkeypatc
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(command, "write", lambda *arguments: [])
     Path("values.yaml").write_text(yaml.safe_dump(values(lines)))
-    assert command.main(["values.yaml"]) == 2
+    assert main(["import", "values.yaml"]) == 2
     error = capsys.readouterr().err
     assert (why in error, "hunter2" in error, Path("my.yaml").exists()) == (True, False, False), error
-    assert command.main(["values.yaml", "--drop-pg-hba-conditions"]) == 0
+    assert main(["import", "values.yaml", "--drop-pg-hba-conditions"]) == 0

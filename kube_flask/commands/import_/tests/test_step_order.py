@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from e2e.clients.page import sections
+from kube_flask.__main__ import main
 from kube_flask.commands.import_ import command
 
 TOOLS = r"""
@@ -39,7 +40,7 @@ def folder(tmp_path_factory):
         patch.setattr(command, "write", lambda *arguments: [])
         patch.setattr(command, "typed", str)
         assert (
-            command.main(["values.yaml", "--release", "db", "-n", "shop", "--chart-version", "16.3.4"]) == 0
+            main(["import", "values.yaml", "--release", "db", "-n", "shop", "--chart-version", "16.3.4"]) == 0
         )
     return found
 

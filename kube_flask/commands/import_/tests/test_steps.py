@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from e2e.clients.page import sections
+from kube_flask.__main__ import main
 from kube_flask.commands.import_ import command
 from kube_flask.commands.import_.values import at
 from kube_flask.synth.settings.load import load
@@ -71,7 +72,7 @@ def read(file, key):
 def imported(files, *arguments):
     """Run import on the first file, and return the commands of each step."""
     write(files)
-    assert command.main([next(iter(files)), *arguments]) == 0
+    assert main(["import", next(iter(files)), *arguments]) == 0
     found = {
         name: "".join(one.text for one in blocks)
         for name, blocks in sections(Path("migration/steps.md")).items()
@@ -84,7 +85,7 @@ def edit(steps, *headings):
     """Run those commands of the steps that edit files."""
     for line in "".join(steps[one] for one in headings).splitlines():
         if line.startswith(("kube-flask import --apply", "kube-flask import --undo")):
-            assert command.main(shlex.split(line.removesuffix(" &&"))[2:]) == 0
+            assert main(shlex.split(line.removesuffix(" &&"))[1:]) == 0
 
 
 def test_the_manual_shows_the_commands_that_import_writes(capsys):
@@ -114,7 +115,7 @@ def test_the_size_of_the_volumes_decides_the_recommendation(capsys, size, option
 
 def test_an_old_version_cannot_move_online(capsys):
     write({"values.yaml": "postgresql: {image: {tag: 12.1.0}}"})
-    assert command.main(["values.yaml", *NAMES, "--way", "online"]) == 2
+    assert main(["import", "values.yaml", *NAMES, "--way", "online"]) == 2
     assert "choose --way pause" in capsys.readouterr().err
 
 
@@ -186,18 +187,18 @@ def test_an_archive_is_unpacked_only_within_the_folder():
 )
 def test_a_wrong_chart_is_refused(capsys, options, error):
     write({"values.yaml": SHOP})
-    assert command.main(["values.yaml", *NAMES, *options]) == 2
+    assert main(["import", "values.yaml", *NAMES, *options]) == 2
     assert error in capsys.readouterr().err
     assert not Path("my.yaml").exists()
 
 
 def test_a_folder_of_the_user_is_not_written_to(capsys):
     write({"values.yaml": SHOP, "migration/steps.md": "mine", "my-migration/a": "mine"})
-    assert command.main(["values.yaml", *NAMES]) == 2
+    assert main(["import", "values.yaml", *NAMES]) == 2
     assert "migration exists" in capsys.readouterr().err
     assert (Path("migration/steps.md").read_text(), Path("my.yaml").exists()) == ("mine", False)
     Path("my-migration/a").unlink()
-    assert command.main(["values.yaml", *NAMES]) == 0
+    assert main(["import", "values.yaml", *NAMES]) == 0
     assert "--apply my-migration/step-2.yaml" in Path("my-migration/steps.md").read_text()
     assert [one.name for one in Path("migration").iterdir()] == ["steps.md"]
 
@@ -238,7 +239,7 @@ def test_step_3_can_disable_a_subchart_that_chart_yaml_does_not_list(capsys):
 )
 def test_steps_that_would_be_wrong_are_not_written(capsys, content, advice):
     write({"values.yaml": content})
-    assert command.main(["values.yaml", *NAMES]) == 0
+    assert main(["import", "values.yaml", *NAMES]) == 0
     assert advice in capsys.readouterr().out
     assert not Path("migration").exists()
 

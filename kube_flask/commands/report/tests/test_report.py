@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from kube_flask.__main__ import main
 from kube_flask.commands.report import command as report
 from kube_flask.commands.report.redaction import Redactor
 from kube_flask.commands.report.report_contents import Part
@@ -36,7 +37,7 @@ esac"""
 
 def test_what_cannot_be_collected_is_listed_and_does_not_stop_the_report(installed, capsys):
     installed("sh", "-c", KUBECTL, "kubectl")
-    assert report.main(["--out", "r.tar.gz"], "kube-flask report") == 0
+    assert main(["report", "--out", "r.tar.gz"]) == 0
     with tarfile.open("r.tar.gz") as tar:
         files = {one.name.partition("/")[2]: tar.extractfile(one).read().decode() for one in tar}
     assert stat.S_IMODE(Path("r.tar.gz").stat().st_mode) == 0o600
@@ -52,7 +53,7 @@ def test_what_cannot_be_collected_is_listed_and_does_not_stop_the_report(install
 def test_an_existing_file_stays(installed, capsys):
     installed("false")
     Path("r.tar.gz").write_text("mine")
-    assert report.main(["--out", "r.tar.gz"], "kube-flask report") == 1
+    assert main(["report", "--out", "r.tar.gz"]) == 1
     assert (Path("r.tar.gz").read_text(), "File exists" in capsys.readouterr().err) == ("mine", True)
 
 
@@ -62,7 +63,7 @@ def test_ctrl_c_leaves_no_file(installed, monkeypatch):
 
     installed("false")
     monkeypatch.setattr(report, "collect", interrupt)
-    assert report.main(["--out", "r.tar.gz"], "kube-flask report") == 130
+    assert main(["report", "--out", "r.tar.gz"]) == 130
     assert not Path("r.tar.gz").exists()
 
 
@@ -82,5 +83,5 @@ def test_nothing_is_begun_after_the_deadline():
 
 def test_a_dash_does_not_become_a_file_name(capsys):
     with pytest.raises(SystemExit):
-        report.main(["--out", "-"], "kube-flask report")
+        main(["report", "--out", "-"])
     assert "--out needs a file name" in capsys.readouterr().err

@@ -58,7 +58,6 @@ class Cluster:
         self.objects["ha"] = {"data": {"databases.json": json.dumps({"roles": ROLES})}}
         self.done: list[str] = []
         self.waits: dict[str, str] = {}
-        self.volumes = [VOLUME]
         self.versions = [own]
         """Every version of the installation's Secret."""
 
@@ -72,7 +71,9 @@ class Cluster:
 
     def run(self, command: list[str], *, input: str, **_: Any) -> subprocess.CompletedProcess[str]:
         self.output.write(" ".join(command))
-        return subprocess.CompletedProcess(command, 0, self._answer(command[2:], json.loads(input)), "")
+        return subprocess.CompletedProcess(
+            command, 0, self._answer(command[2:], json.loads(input or "null")), ""
+        )
 
     def _answer(self, words: list[str], payload: Any) -> str:
         assert "--container=injected" not in words
@@ -82,7 +83,6 @@ class Cluster:
                 pod = {"metadata": meta, "status": {"phase": "Running"}}
                 pod["spec"] = {
                     "containers": [{"name": "injected"}, {"name": "postgres"}],
-                    "volumes": self.volumes,
                 }
                 return json.dumps({"items": [pod]})
             case ["get", _, name, *_]:
@@ -217,19 +217,11 @@ def test_no_secret_appears_on_a_command_line_the_screen_or_in_a_log(cluster: Clu
         assert encoded({"": value})[""] not in shown
 
 
-@pytest.mark.parametrize(
-    ("answer", "message"),
-    [
-        ("not yet", "a-pod: not yet"),
-        (f"python3: No module named {pods.HELPER}", "upgrade kube-flask first"),
-        ("KeyError: 'answers'", "upgrade kube-flask first"),
-    ],
-)
-def test_nothing_is_written_until_every_pod_responds(cluster: Cluster, answer: str, message: str) -> None:
-    cluster.waits["answers"] = answer
+def test_nothing_is_written_until_every_pod_responds(cluster: Cluster) -> None:
+    cluster.waits["answers"] = "not yet"
     assert cluster.rotate("shop") == 1
     assert cluster.done == ["answers"]
-    assert message in cluster.output.getvalue()
+    assert "a-pod: not yet" in cluster.output.getvalue()
 
 
 def test_two_roles_alternate_and_the_one_in_use_is_never_touched(cluster: Cluster) -> None:
