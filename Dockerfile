@@ -1,6 +1,6 @@
 # Targets: todo, pgpool, postgres, postgres-plain (for compose.yaml) and pgpool-sandbox (for tests).
 # The file works with BuildKit and with the legacy builder, so it uses no --mount and no heredoc.
-# The build needs no HTTPS access if wheels/ was filled on the host, which `python -m cluster images` does.
+# The build needs no HTTPS access if wheels/ was filled on the host, which `kube-flask images` does.
 ARG BASE=debian:trixie-slim
 # Extra Debian packages for the postgres image: `--build-arg PACKAGES="postgresql-17-pgvector postgresql-17-cron"`.
 ARG PACKAGES=""
@@ -45,7 +45,7 @@ FROM base AS agent
 COPY --from=wheels /venv/ha/ /opt/kube-flask/
 COPY ha/ /opt/kube-flask/src/ha/
 # The final images copy from this stage, so the C sources of the pgpool fork stay out of them.
-# Those of ha/module stay, because cluster/images/major/ builds them for the newer major versions.
+# Those of ha/module stay, because kube_flask/images/major/ builds them for the newer major versions.
 # The .pth file finds the agent even if a webhook replaces PYTHONPATH, as those for tracing do.
 RUN rm -r /opt/kube-flask/src/ha/pgpool/fork \
  && (cd /opt/kube-flask/lib/python3*/site-packages && echo /opt/kube-flask/src > kube-flask.pth) \

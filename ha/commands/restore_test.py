@@ -97,7 +97,7 @@ def main(settings: Settings) -> int:
     settings.secrets.require("read_token", "peer_token")
     nodes = [dict(node) for node in collect(settings).nodes]
     if phase(nodes) == "standby":
-        # `kube-flask restore --test` looks for these words (cluster/operations/restore_test.py).
+        # `kube-flask restore --test` looks for these words (kube_flask/commands/restore/).
         log.info("this is a standby site; the active site runs the restore test")
         return 0
     primary = primary_among(nodes)

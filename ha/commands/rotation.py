@@ -1,6 +1,6 @@
 """The checks and actions that `kube-flask rotate` runs inside postgres and pooler pods during a password rotation.
 
-The caller is cluster/operations/rotate_passwords.py. It sends a request as JSON on standard input, because a request
+The caller is `kube-flask rotate`. It sends a request as JSON on standard input, because a request
 may contain a password. The output is empty on success, or else says which condition is not met yet.
 
 A twin is a second login role that acts as the original role, so that the old and the new password both work during a
