@@ -138,7 +138,7 @@ class Trial:
 
     def __init__(self, settings: Settings, progress: Progress, *, is_published: bool) -> None:
         self._settings, self._progress, self._is_published = settings, progress, is_published
-        self._folder = settings.cluster.root / "build" / "mutants"
+        self._folder = settings.cluster.workspace / "build" / "mutants"
         log = self._folder / "deploy.log"
         self._platform = Platform(settings.cluster, log, progress.step)
         self._controls: dict[str, Verdict] = {}
@@ -327,7 +327,7 @@ def try_mutants(settings: Settings, console: Console, progress: Progress, args: 
     try:
         with exclusive_lock(settings):
             for outcome in Trial(settings, progress, is_published=not args.ci).outcomes(mutants):
-                written = write(settings.cluster.root, [outcome], docs=not args.ci)
+                written = write(settings.cluster.workspace, [outcome], docs=not args.ci)
                 outcomes.append(outcome)
                 _show(console, outcome)
     except RestoreError as error:
