@@ -53,7 +53,7 @@ COMMANDS = (
     Command(
         "report", "report.command", "write a redacted archive with the status and logs, for a bug report"
     ),
-    Command("uninstall", "uninstall", "remove an installation from its cluster"),
+    Command("uninstall", "uninstall.command", "remove an installation from its cluster"),
     Command("up", "up", "create a kind or GKE cluster and deploy kube-flask on it"),
     Command("down", "down", "delete the cluster that `up` created"),
     Command("synth", "synth", "generate the Kubernetes manifests in dist/, or a Helm chart"),

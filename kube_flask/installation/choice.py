@@ -61,8 +61,10 @@ def add_namespace_option(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def choose(args: argparse.Namespace, *, changes: bool) -> Installation:
+def choose(args: argparse.Namespace, *, changes: bool, with_volumes: bool = False) -> Installation:
     """Return the existing installation that a command acts on. If the command `changes` it, print which one it is.
+
+    with_volumes: the volumes that `uninstall` has kept also count as an installation.
 
     Raises:
         StepFailed: no installation matches, or more than one does.
@@ -75,7 +77,13 @@ def choose(args: argparse.Namespace, *, changes: bool) -> Installation:
         namespace, name = _named_by_my_yaml()
     try:
         found = installation.find(
-            _shell(), default_settings(), args.kubeconfig, args.context, namespace, name
+            _shell(),
+            default_settings(),
+            args.kubeconfig,
+            args.context,
+            namespace,
+            name,
+            with_volumes=with_volumes,
         )
     except installation.NotInstalled as error:
         if uses_my_yaml:
@@ -97,9 +105,9 @@ def choose_for_settings(args: argparse.Namespace, settings: Settings) -> Install
     return found
 
 
-def invocation(args: argparse.Namespace, *, changes: bool) -> Invocation:
+def invocation(args: argparse.Namespace, *, changes: bool, with_volumes: bool = False) -> Invocation:
     """Like `choose`, and add the command's log and the options that suggested commands must repeat."""
-    found = choose(args, changes=changes)
+    found = choose(args, changes=changes, with_volumes=with_volumes)
     return Invocation(found, Shell(default_settings().logs / f"{args.command}.log"), given_options(args))
 
 

@@ -1,5 +1,6 @@
 """Finds the kube-flask installation that an operator command acts on: one name in one namespace of one cluster."""
 
+import re
 import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -85,6 +86,8 @@ def find(
     context: str | None,
     namespace: str | None,
     name: str | None = None,
+    *,
+    with_volumes: bool = False,
 ) -> Installation:
     """Return the installation that the options select. An option may be omitted if there is only one choice.
 
@@ -94,18 +97,20 @@ def find(
     """
     selected = contexts.select(contexts.discover(shell, settings, kubeconfig), context)
     program, cluster = contexts.kubectl_program(settings, selected), str(selected)
-    namespace, name = search(shell.kubectl(program), cluster, namespace, name)
+    namespace, name = search(shell.kubectl(program), cluster, namespace, name, with_volumes=with_volumes)
     return Installation(program, namespace, cluster, name)
 
 
-def search(kubectl: Kubectl, cluster: str, namespace: str | None, name: str | None) -> tuple[str, str]:
+def search(
+    kubectl: Kubectl, cluster: str, namespace: str | None, name: str | None, *, with_volumes: bool = False
+) -> tuple[str, str]:
     """Return the namespace and the name of the only installation that matches. Raises StepFailed."""
     scope = f"--namespace={namespace}" if namespace else "--all-namespaces"
     advice = "" if namespace else "--namespace NAME, if you lack permission to list all namespaces"
     with as_step_failure(cluster, advice):
         # After an interrupted `grow` or a deletion, only a ConfigMap may be left.
         found = kubectl.get(
-            "statefulsets,configmaps",
+            "statefulsets,configmaps" + (",persistentvolumeclaims" if with_volumes else ""),
             scope,
             f"--selector=app.kubernetes.io/name in ({STATEFUL_SET},kube-flask)",
         )
@@ -132,6 +137,7 @@ def installation_of(metadata: Mapping[str, Any]) -> tuple[str, str] | None:
     part_of = metadata.get("labels", {}).get(PART_OF, "")
     prefix = part_of.removesuffix("kube-flask")
     names = [prefix + name for name in (STATEFUL_SET, SAVED_STATEFUL_SET, CONFIG_MAP)]
-    if prefix == part_of or metadata["name"] not in names:
+    is_volume = re.fullmatch(rf"data-{re.escape(prefix)}{STATEFUL_SET}-\d+", metadata["name"])
+    if prefix == part_of or not (is_volume or metadata["name"] in names):
         return None
     return metadata["namespace"], prefix.removesuffix("-")

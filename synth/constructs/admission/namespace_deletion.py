@@ -9,25 +9,23 @@ configuration. So there are two guards:
 2. Every further run is denied by the webhook configuration. Its finalizer keeps it, and the API server also evaluates a
    configuration that is marked for deletion. kubectl does not wait for the finalizer, because a deletion has failed.
 
-To uninstall, the user removes the finalizer. The policy demands that, because kubectl would otherwise wait forever.
+`kube-flask uninstall` leaves both guards with the data. With --delete-data it removes the finalizer first. The policy
+demands that, because kubectl would otherwise wait forever.
 """
 
 from __future__ import annotations
 
+from cdk8s import JsonPatch
 from cdk8s_plus_33 import k8s
 from constructs import Construct
 
+from kube_flask.synth import namespace_guard
 from kube_flask.synth.constructs.admission.policy import add_policy, cluster_metadata, rule
+from kube_flask.synth.namespace_guard import FINALIZER, IS_ANNOTATED, NAME, refusal
 from kube_flask.synth.settings import Settings
 from kube_flask.synth.settings.prune_protection import NO_PRUNING, is_copy
 
 __all__ = ["add_namespace_deletion_policy", "prune_protection_annotations"]
-
-NAME = "keeps-data"
-ANNOTATION, DELETE = "kube-flask/volumes", "delete"
-"""The annotation, and its value, that allow deleting the Namespace."""
-IS_ANNOTATED = f"oldObject.metadata.?annotations[?'{ANNOTATION}'].orValue('') == '{DELETE}'"
-FINALIZER = "kube-flask/keeps-data"
 
 
 def prune_protection_annotations(settings: Settings) -> dict[str, str]:
@@ -44,6 +42,7 @@ def add_namespace_deletion_policy(chart: Construct, settings: Settings) -> None:
     of_webhook = rule(
         "admissionregistration.k8s.io", ["validatingwebhookconfigurations"], "DELETE", names=[webhook]
     )
+    name = f" --name {settings.name}" if settings.name else ""
     add_policy(
         chart,
         settings,
@@ -51,53 +50,18 @@ def add_namespace_deletion_policy(chart: Construct, settings: Settings) -> None:
         rules=[rule("", ["namespaces"], "DELETE"), of_webhook],
         expression=f"request.kind.kind == 'Namespace' ? {IS_ANNOTATED} : "
         f"!('{FINALIZER}' in oldObject.metadata.?finalizers.orValue([]))",
-        message=f"request.kind.kind == 'Namespace' ? '{_refusal(settings)}' : "
+        message=f"request.kind.kind == 'Namespace' ? '{refusal(settings.namespace)}' : "
         "'it stays, to protect the namespace from a repeated kubectl delete -f. Leave it to keep the data. "
-        "To remove it, after which that command CAN DELETE THE DATA without the annotation, first run: "
-        f'kubectl patch validatingwebhookconfiguration {webhook} --patch "metadata: {{finalizers: null}}"\'',
+        f"To delete the data with it: kube-flask uninstall --namespace {settings.namespace}{name} --delete-data'",
     )
 
 
 def _add_webhook(chart: Construct, settings: Settings) -> str:
-    """Add a webhook configuration that needs no server, and return its name.
-
-    Its match condition is false for an annotated Namespace. For any other it fails to evaluate, on which the API
-    server denies the request and quotes the condition, with the message in it.
-    """
+    """Add the webhook configuration, and return its name."""
     own = cluster_metadata(settings, NAME)
     # Argo CD and Flux must leave it with the Namespace, or they would wait for the finalizer.
     annotations = {**(own.annotations or {}), **NO_PRUNING}
     meta = k8s.ObjectMeta(name=own.name, labels=own.labels, annotations=annotations, finalizers=[FINALIZER])
-    condition = f"{IS_ANNOTATED} ? false : bool(request.name + ': {_refusal(settings)}')"
-    webhook = k8s.ValidatingWebhook(
-        name=f"{NAME}.kube-flask.invalid",
-        admission_review_versions=["v1"],
-        side_effects="None",
-        failure_policy="Fail",
-        client_config=k8s.WebhookClientConfig(
-            service=k8s.ServiceReference(name="kube-flask-never-called", namespace="kube-system", port=443)
-        ),
-        rules=[
-            k8s.RuleWithOperations(
-                api_groups=[""],
-                api_versions=["v1"],
-                resources=["namespaces"],
-                operations=["DELETE"],
-                scope="*",
-            )
-        ],
-        # AKS and GKE rewrite a namespaceSelector, on which the next server-side apply would conflict.
-        object_selector=k8s.LabelSelector(match_labels={"kubernetes.io/metadata.name": settings.namespace}),
-        match_conditions=[k8s.MatchCondition(name="not-annotated", expression=condition)],
-    )
-    k8s.KubeValidatingWebhookConfiguration(chart, f"{NAME}-webhook", metadata=meta, webhooks=[webhook])
+    configuration = k8s.KubeValidatingWebhookConfiguration(chart, f"{NAME}-webhook", metadata=meta)
+    configuration.add_json_patch(JsonPatch.add("/webhooks", [namespace_guard.webhook(settings.namespace)]))
     return str(meta.name)
-
-
-def _refusal(settings: Settings) -> str:
-    namespace = settings.namespace
-    return (
-        f"the namespace was not deleted because it holds all data and passwords. "
-        "To delete the data of every deployment in it on purpose: "
-        f"kubectl annotate namespace {namespace} {ANNOTATION}={DELETE} && kubectl delete namespace {namespace}"
-    )
