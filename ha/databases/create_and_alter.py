@@ -38,7 +38,7 @@ from ha.databases.pending_statements import (
 )
 from ha.databases.platform_passwords import CLIENTS_S, new_verifier
 from ha.databases.platform_tables import APPLIED
-from ha.databases.progress import Progress
+from ha.databases.progress import Progress, obstacles
 from ha.databases.reserved_names import BY_CREATOR
 from ha.databases.role_attributes import ADOPT, adoptable, attribute_changes, leftovers
 from ha.databases.role_secrets import Problems, RoleSecrets
@@ -176,8 +176,8 @@ class Databases:
         return (*filter(None, [self.own_trouble]), *self._abandoned.lines, *of_secrets, *self._problems.lines)
 
     @property
-    def pending(self) -> Pending | None:
-        """What this primary has yet to do; None if it is not primary, or has not read the catalog yet."""
+    def pending(self) -> Pending:
+        """What this primary has yet to do. It names no settings until a run has ended."""
         return self._progress.pending
 
     def passwords(self) -> dict[str, str]:
@@ -289,10 +289,8 @@ class Databases:
         }
         kept = leftovers(ours, seen) | left_behind(declared, ours.databases, seen)
         self._problems.now(refused(ours, seen) | foreign | kept | left_out | failures)
-        self._progress.without_secret = sum(
-            role.login and name not in passwords and name in seen.roles and not seen.roles[name].verifier
-            for name, role in ours.roles.items()
-        )
+        errors = {item: failure.why for item, failure in self._failed.items()}
+        self._progress.obstacles = obstacles(ours, passwords, errors)
         self._progress.end(declared, unfinished(steps, seen) - self._failed.keys())
 
     def _restoring(self, missing: Collection[Item]) -> set[Item]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import logging
 import math
@@ -92,6 +93,8 @@ class Declared:
     """The setting `move.switch`."""
     growth: Mapping[str, Any] = field(default_factory=dict)
     """How the data volumes grow; empty without the setting `storage.max_size`."""
+    digest: str = field(default="", compare=False)
+    """The SHA-256 of databases.json, by which `kube-flask deploy` recognises its own settings."""
 
     @property
     def is_default(self) -> bool:
@@ -117,6 +120,7 @@ class Declared:
                 switches=agent.get("move", {}).get("switch") is True,
                 backup=dict(json.loads(files.get("ha.json", "{}")).get("backup", {})),
                 growth=dict(json.loads(files.get("growth.json", "{}")).get("data", {})),
+                digest=hashlib.sha256(files.get("databases.json", "").encode()).hexdigest(),
             )
         except (KeyError, TypeError, AttributeError) as error:
             raise ValueError(f"databases.json: {error!r}") from error

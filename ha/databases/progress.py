@@ -2,23 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from ha.databases.declared import Declared
 from ha.databases.pending_statements import Item
 from ha.status.model import Pending
 
-__all__ = ["Progress"]
+__all__ = ["Progress", "obstacles"]
 
 NAMED = 3
+FOR_LOGINS = ("role", "password", "database", "user")
+
+
+def obstacles(declared: Declared, passwords: Mapping[str, str], failures: Mapping[Item, str]) -> list[str]:
+    """Return what keeps declared roles from logging in to their databases. failures: the errors of items."""
+    return [
+        *(f"{item}: {why}" for item, why in failures.items() if item.kind in FOR_LOGINS),
+        *(
+            f"role {name}: its Secret has no password that the agent can read"
+            for name, role in declared.roles.items()
+            if role.login and name not in passwords
+        ),
+    ]
 
 
 class Progress:
     """Follows the runs of one primary, each of which has several passes. Any thread may read `pending`."""
 
     def __init__(self) -> None:
-        self.pending: Pending | None = None
-        self.without_secret = 0
+        self.pending = Pending()
+        self.obstacles: list[str] = []
         self._left: set[Item] = set()
         self._settings = ""
 
@@ -36,9 +49,11 @@ class Progress:
 
     def end(self, declared: Declared, left: Collection[Item] = ()) -> None:
         """Note that a run has done all that it can for these settings."""
-        self._left = set(left)
+        self._left, self._settings = set(left), declared.digest
         self._publish()
 
     def _publish(self) -> None:
         names = sorted({str(item._replace(part="")) for item in self._left})
-        self.pending = Pending(self._settings, len(names), tuple(names[:NAMED]), self.without_secret)
+        self.pending = Pending(
+            self._settings, len(names), tuple(names[:NAMED]), tuple(self.obstacles[:NAMED])
+        )

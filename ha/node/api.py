@@ -191,6 +191,7 @@ class Endpoints:
             ),
             **({"image": self._image} if self._image else {}),
             **({"blocks": [vars(one) for one in blocks]} if (blocks := self._blocks()) else {}),
+            "pending": vars(self._instance.databases.pending),
             **({"early_warnings": early} if early else {}),
             **({"not_backed_up": line} if (line := self._instance.early_warnings.not_backed_up) else {}),
             **({"growth": report} if (report := self._instance.grower.report) else {}),

@@ -102,14 +102,14 @@ class Pending:
     Attributes:
         settings: the SHA-256 of the last databases.json for which the agent has finished a run.
         count: the number of roles and databases that the agent is working on. `first` names a few.
-        without_secret: the number of roles that have no password because the agent cannot read their Secrets.
+        obstacles: a few messages on roles and databases that the agent has failed to set up, and keeps trying.
 
     """
 
     settings: str = ""
     count: int = 0
     first: tuple[str, ...] = ()
-    without_secret: int = 0
+    obstacles: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -162,7 +162,7 @@ class InstanceStatus:
                 replicas=lambda replicas: tuple(_parse(Replica, replica) for replica in replicas),
                 wanted=lambda wanted: _parse(Wanted, wanted),
                 blocks=lambda blocks: tuple(block["message"] for block in blocks),
-                pending=lambda pending: _parse(Pending, pending, first=tuple),
+                pending=lambda pending: _parse(Pending, pending, first=tuple, obstacles=tuple),
                 image=lambda image: _parse(Image, image),
                 serving=_serving,
                 **dict.fromkeys(("corrupt", "suspect", "undone", "early_warnings"), tuple),

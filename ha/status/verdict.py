@@ -154,6 +154,9 @@ def _routing_problems(
         yield f"pooler {name} wrongly uses {pooler.primary} as the primary"
     elif pooler.truth not in (None, pooler.primary):
         yield f"pooler {name} uses {pooler.primary} as the primary instead of {pooler.truth}"
+    if not primaries:
+        # All else follows from that, and would bury the instances' reasons.
+        return
     backends = {backend.name: backend for backend in pooler.backends}
     for instance in instances:
         backend = backends.get(instance.name)

@@ -25,6 +25,7 @@ from ha.move import state as move_state
 from ha.net.kubernetes import KubernetesApi
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch
+from ha.status.model import Pending
 from ha.tests.local_postgres import Postgres
 
 PRIMARY = NodeStatus("postgres-1", "primary", primary_in_epoch=Epoch(4))
@@ -298,11 +299,13 @@ def test_a_database_that_a_user_has_closed_stays_closed(world: World) -> None:
     assert "too many connections" in world.lets_in("shop", "s1", "shop")
 
 
-def test_a_missing_secret_is_counted_and_a_failure_is_not_pending(world: World) -> None:
-    assert world.databases.pending is None
+def test_only_what_keeps_a_role_from_logging_in_is_an_obstacle(world: World) -> None:
     world.say(shop="")
-    world.follow()
-    assert (world.databases.pending.count, world.databases.pending.without_secret) == (0, 1)
+    world.follow(replace(DECLARED, databases={"shop": Database("shop", locale="no_such")}, digest="a"))
+    pending = world.databases.pending
+    assert (pending.settings, pending.count) == ("a", 0)
+    assert [message.partition(":")[0] for message in pending.obstacles] == ["database shop", "role shop"]
     world.say(shop="s1")
-    world.follow()
-    assert (world.databases.pending.count, world.databases.pending.without_secret) == (0, 0)
+    world.follow(replace(DECLARED, digest="b"))
+    assert "no_such" in world.databases.problems[0]
+    assert world.databases.pending == Pending("b")

@@ -9,7 +9,7 @@ from ha.commands.tests.test_status import GONE, NODES, node, pool
 from ha.status.model import InstanceStatus, PoolerStatus
 from ha.status.verdict import Health, judge
 
-PENDING = {"settings": "ab", "count": 5, "first": ["role a", "database b"], "without_secret": 0}
+PENDING = {"settings": "ab", "count": 5, "first": ["role a", "database b"], "obstacles": []}
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ PENDING = {"settings": "ab", "count": 5, "first": ["role a", "database b"], "wit
     [
         (NODES, Health.HEALTHY, None),
         ([node(0, of_a_later_release={}), *NODES[1:]], Health.HEALTHY, None),
-        ([node(0, pending=PENDING | {"count": 0, "without_secret": 1}), *NODES[1:]], Health.HEALTHY, None),
+        ([node(0, pending=PENDING | {"count": 0, "obstacles": ["a"]}), *NODES[1:]], Health.HEALTHY, None),
         ([node(0, pending=PENDING), *NODES[1:]], Health.DEGRADED, "role a, database b and 3 more"),
         ([node(0, commit_wait_s=11), *NODES[1:]], Health.DEGRADED, "have waited for 11 s"),
         ([*NODES[:2], node(2, replicas=[7])], Health.DEGRADED, "invalid status response"),
