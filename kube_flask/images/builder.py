@@ -17,7 +17,7 @@ from kube_flask.offline.sources import Source
 from kube_flask.synth.settings.versions import DEFAULT, MAJORS, major_of, tag_suffix
 
 INPUTS: Mapping[str, tuple[str, ...]] = {
-    "todo": ("Dockerfile", ".dockerignore", "app"),
+    "todo": ("Dockerfile", ".dockerignore", "app", "ha/status"),
     "postgres": ("Dockerfile", ".dockerignore", "ha"),
     "pgpool": ("Dockerfile", ".dockerignore", "ha"),
 }

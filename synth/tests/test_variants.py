@@ -84,6 +84,7 @@ def test_the_cluster_page_queries_every_agent_with_the_read_only_token(platform:
         {name: value for name, value in env.items() if name.startswith("TODO_CLUSTER")}
     )
     hosts = [agent_config["members"][0].replace("-0.", f"-{ordinal}.") for ordinal in range(5)]
+    hosts += [host.replace("postgres", "postgres-reader", 2) for host in hosts[:4]]
     assert [agent.host for agent in requested.cluster_members] == hosts
     assert [agent.host for agent in requested.cluster_pools] == [
         agent_config["pools"].replace(".", "-peers.", 1)
