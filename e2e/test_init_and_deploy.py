@@ -111,7 +111,7 @@ def start_application(user: Newcomer, image: str) -> None:
 def orders(user: Newcomer, deployed: str) -> str:
     """Read the table with the psql command that `deploy` printed."""
     [psql] = re.findall(r"^psql: +(.*)", deployed, re.MULTILINE)
-    return output(user, f"{psql.replace(' -it ', ' ')} -Atc 'TABLE orders'").splitlines()[-1]
+    return output(user, f"{psql} -- -Atc 'TABLE orders'").splitlines()[-1]
 
 
 def test_init_one_edit_and_deploy(

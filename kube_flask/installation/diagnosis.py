@@ -9,18 +9,19 @@ from kube_flask.installation import refusals
 from kube_flask.installation.containers import own_container
 from kube_flask.installation.installation import HELM_RELEASE
 
-__all__ = ["KINDS", "Problem", "diagnose"]
+__all__ = ["COMPONENT", "KINDS", "Problem", "diagnose", "is_settled", "needs_events", "outdated_pods"]
 
 Object = Mapping[str, Any]
 KINDS = "statefulsets,deployments,jobs,pods,persistentvolumeclaims"
 """The kinds of objects that `diagnose` needs, besides events."""
 COMPONENT = "app.kubernetes.io/name"
+REVISION = "controller-revision-hash"
 IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 OTHER_ERRORS = ("CrashLoopBackOff", "CreateContainerConfigError", "CreateContainerError", "RunContainerError")
 NO_VOLUME = ("ProvisioningFailed", "FailedBinding", "ExternalProvisioning")
 """The reasons of a claim's events when it waits for storage, and not for its pod to be scheduled."""
 RESTORE_TEST = "restore-test"
-AGAIN = "run kube-flask synth, apply, and run this command again"
+AGAIN = "and apply the settings again"
 
 
 @dataclass(frozen=True)
@@ -50,7 +51,7 @@ def diagnose(
     delete = f"{kubectl} -n {namespace} delete"
     if storage := _without_volumes(sets, claims, latest, delete):
         return [_with_apply(storage, objects, kubectl)]
-    if outdated := _outdated_pods(sets, pods):
+    if outdated := outdated_pods([*sets, *pods]):
         what = f"{', '.join(outdated)}: not started, and still on the previous settings"
         remedy = "the rollout may never reach them, so replace them (volumes are kept)"
         return [Problem(what, remedy, f"{delete} pod {' '.join(outdated)}")]
@@ -99,21 +100,51 @@ def _without_volumes(
     )
 
 
-def _outdated_pods(sets: Sequence[Object], pods: Sequence[Object]) -> list[str]:
-    """Return the pods that cannot start and that have an old template.
+def outdated_pods(objects: Sequence[Object], without_data: str = "") -> list[str]:
+    """Return the pods that cannot start and that have an old template, given StatefulSets and pods.
 
     Before Kubernetes 1.37, a rollout replaces one pod and waits until it is ready, which needs the other instances.
+    without_data: a StatefulSet whose pods cannot start although their containers run.
     """
-    wanted = {
-        _name(one): one["status"].get("updateRevision")
-        for one in sets
-        if one["status"].get("observedGeneration") == one["metadata"]["generation"]
-    }
+    wanted = _wanted_revisions(objects)
     return sorted(
         _name(pod)
-        for pod in pods
-        if wanted.get(_owner(pod)) not in (None, pod["metadata"]["labels"].get("controller-revision-hash"))
-        and (pod["status"].get("phase") == "Pending" or _waiting(pod))
+        for pod in objects
+        if pod["kind"] == "Pod"
+        and "deletionTimestamp" not in pod["metadata"]
+        and wanted.get(_owner(pod)) not in (None, pod["metadata"]["labels"].get(REVISION))
+        and (pod["status"].get("phase") == "Pending" or _waiting(pod) or _owner(pod) == without_data)
+    )
+
+
+def is_settled(objects: Sequence[Object], stateful_set: str) -> bool:
+    """Return whether all pods of a StatefulSet have its newest template, and none is terminating."""
+    wanted = _wanted_revisions(objects).get(stateful_set)
+    return wanted is not None and all(
+        pod["metadata"]["labels"].get(REVISION) == wanted and "deletionTimestamp" not in pod["metadata"]
+        for pod in objects
+        if pod["kind"] == "Pod" and _owner(pod) == stateful_set
+    )
+
+
+def _wanted_revisions(objects: Sequence[Object]) -> dict[str, str | None]:
+    return {
+        _name(one): one["status"].get("updateRevision")
+        for one in objects
+        if one["kind"] == "StatefulSet"
+        and one["status"].get("observedGeneration") == one["metadata"]["generation"]
+    }
+
+
+def needs_events(objects: Sequence[Object]) -> bool:
+    """Return whether a claim lacks its volume or a workload its pods, of which only events have the reason."""
+    refusal = {"reason": "FailedCreate", "message": "any"}
+    return any(
+        not one["spec"].get("volumeName")
+        if one["kind"] == "PersistentVolumeClaim"
+        else _refusal(one, refusal)
+        for one in objects
+        if one["kind"] != "Pod"
     )
 
 
@@ -168,7 +199,9 @@ def _failing(pods: Sequence[Object]) -> Iterator[Problem]:
 def _cause(pod: Object) -> tuple[str, str] | None:
     scheduled = _condition(pod, "PodScheduled")
     if scheduled.get("reason") == "Unschedulable":
-        remedy = f"add a node, or correct the resources, tolerations or node_selector, {AGAIN}"
+        is_spread = "topology spread" in scheduled.get("message", "")
+        settings = "zones or min_zones" if is_spread else "the resources, tolerations or node_selector"
+        remedy = f"add a node, or correct {settings}, {AGAIN}"
         return f"no node fits: {scheduled.get('message')}", remedy
     if not (container := _waiting(pod)):
         return None

@@ -5,10 +5,9 @@ and the Secrets that they use in its file objects.json.
 """
 
 import json
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any
 
 from kube_flask.base.kubectl import Kubectl, KubectlError
@@ -53,15 +52,9 @@ def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
     name = installation.named(CONFIG_MAP)
     if (config := kubectl.get("configmap", name, "--ignore-not-found")) is None:
         return [Problem(f"missing: ConfigMap {name}, without which no pod starts", APPLY)]
-    # The manifests of earlier releases have no inventory.
-    listed = json.loads(config.get("data", {}).get("inventory.json", "[]"))
-    entries = [Entry(one["kind"], one["group"], one["name"], one.get("pods", False)) for one in listed]
-    resources = list(dict.fromkeys(one.resource for one in entries))
-    with ThreadPoolExecutor(THREADS) as threads:
-        existing = dict(
-            zip(resources, threads.map(partial(_existing, kubectl, entries), resources), strict=True)
-        )
+    entries = [Entry(**entry) for entry in json.loads(config.get("data", {}).get("inventory.json", "[]"))]
     secrets = json.loads(config.get("data", {}).get("objects.json", "{}")).get("secrets", {})
+    existing = _existing(installation, kubectl, entries)
     live = kubectl.get("services,pods", installation.selector())["items"]
     found = [*_missing_secrets(installation, kubectl, secrets, live), *compare(entries, existing, live)]
     if HELM_RELEASE in config.get("metadata", {}).get("annotations", {}):
@@ -76,7 +69,7 @@ def _missing_secrets(
     entries = [Entry("Secret", "", name) for names in by_kind.values() for name in names]
     if not entries:
         return []
-    if (existing := _existing(kubectl, entries, "secret")) is None:
+    if (existing := _existing_secrets(kubectl, entries)) is None:
         return compare(entries, {"secret": None}, ())
     ours = installation.kubectl_command
     recover = (
@@ -99,9 +92,48 @@ def _has_read_secrets(one: Object) -> bool:
     return bool(name in ("postgres", "pgpool") and one["status"].get("phase") != "Pending")
 
 
-def _existing(kubectl: Kubectl, entries: Sequence[Entry], resource: str) -> set[str] | None:
+def _existing(
+    installation: Installation, kubectl: Kubectl, entries: Sequence[Entry]
+) -> dict[str, set[str] | None]:
+    """Return the names that exist for each resource, or None if the user may not read them.
+
+    kubectl requests only five names a second, so one list comes first, and only what it lacks is requested by name.
+    """
+    resources = list(dict.fromkeys(entry.resource for entry in entries))
+    if not resources:
+        return {}
+    try:
+        listed = kubectl.run("get", ",".join(resources), installation.selector(), "--output=name").split()
+    except KubectlError as error:
+        if UNKNOWN_KIND not in error.stderr and "(Forbidden)" not in error.stderr:
+            raise
+        listed = error.stdout.split()
+    unlisted = [entry for entry in entries if f"{entry.resource}/{entry.name}" not in listed]
+
+    def names(resource: str) -> set[str] | None:
+        found = _named(kubectl, unlisted, resource)
+        known = {line.partition("/")[2] for line in listed if line.startswith(f"{resource}/")}
+        return None if found is None else found | known
+
+    with ThreadPoolExecutor(THREADS) as threads:
+        return dict(zip(resources, threads.map(names, resources), strict=True))
+
+
+def _existing_secrets(kubectl: Kubectl, entries: Sequence[Entry]) -> set[str] | None:
+    """Return the names of the Secrets that exist, or None if the user may not read them."""
+    try:
+        # The API server makes this table, so no Secret's data is transferred.
+        return {row.split()[0] for row in kubectl.run("get", "secret", "--no-headers").splitlines()}
+    except KubectlError as error:
+        if "(Forbidden)" not in error.stderr:
+            raise
+    return _named(kubectl, entries, "secret")
+
+
+def _named(kubectl: Kubectl, entries: Sequence[Entry], resource: str) -> set[str] | None:
     """Return the names of those entries of one kind that exist, or None if the user may not read them."""
-    names = [one.name for one in entries if one.resource == resource]
+    if not (names := [entry.name for entry in entries if entry.resource == resource]):
+        return set()
     try:
         found = kubectl.run("get", resource, *names, "--ignore-not-found", "--output=name")
     except KubectlError as error:
@@ -124,8 +156,11 @@ def compare(
     missing = [
         one for one in entries if one not in unknown and one.name not in (existing[one.resource] or ())
     ]
-    served = set(_with_ready_pod(live))
+    pods = [one for one in live if one["kind"] == "Pod"]
+    served, staffed = set(_with_pod(live, filter(is_ready, pods))), set(_with_pod(live, pods))
     idle = [one for one in entries if one.pods and one not in missing and (one.kind, one.name) not in served]
+    unready = [one for one in idle if (one.kind, one.name) in staffed]
+    empty = [one for one in idle if one not in unready]
     # A Job has done its work, and the certificate's issuer may delete finished ones itself.
     jobs, needed = ([one for one in missing if (one.kind == "Job") is is_job] for is_job in (True, False))
     kinds = list(dict.fromkeys(one.kind for one in unknown))
@@ -133,7 +168,8 @@ def compare(
         Problem(f"{what}: {', '.join(map(str, among))}", remedy, is_note=is_note)
         for what, among, remedy, is_note in (
             ("missing", needed, APPLY, False),
-            (NO_READY_POD, idle, f"read the pods' events; if it was scaled down or edited, {APPLY}", False),
+            (NO_READY_POD, unready, "the pods exist; see the other problems, or read the pods' logs", False),
+            (NO_READY_POD, empty, f"read the pods' events; if it was scaled down or edited, {APPLY}", False),
             ("missing", jobs, f"to run it once more, {APPLY}", True),
             ("not checked, for lack of permission", kinds, "run this command as an administrator", True),
         )
@@ -141,10 +177,10 @@ def compare(
     ]
 
 
-def _with_ready_pod(live: Sequence[Object]) -> Iterator[tuple[str, str]]:
-    """Yield the kind and name of each Service and workload that has a ready pod."""
-    ready = [one["metadata"] for one in live if one["kind"] == "Pod" and is_ready(one)]
-    for pod in ready:
+def _with_pod(live: Sequence[Object], pods: Iterable[Object]) -> Iterator[tuple[str, str]]:
+    """Yield the kind and name of each Service and workload that has one of these pods."""
+    among = [pod["metadata"] for pod in pods]
+    for pod in among:
         for owner in pod.get("ownerReferences", ()):
             # A ReplicaSet has its Deployment's name, followed by a hash.
             is_deployed = owner["kind"] == "ReplicaSet"
@@ -155,7 +191,7 @@ def _with_ready_pod(live: Sequence[Object]) -> Iterator[tuple[str, str]]:
             )
     for service in (one for one in live if one["kind"] == "Service"):
         selector = service["spec"].get("selector")
-        if selector and any(selector.items() <= pod["labels"].items() for pod in ready):
+        if selector and any(selector.items() <= pod["labels"].items() for pod in among):
             yield "Service", service["metadata"]["name"]
 
 

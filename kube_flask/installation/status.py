@@ -2,6 +2,8 @@
 
 import json
 import shlex
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 from rich.console import Console
@@ -9,7 +11,7 @@ from rich.console import Console
 from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.base.shell import Shell, as_step_failure
 from kube_flask.installation import absent_pods, inventory, remote_clients, unused_objects
-from kube_flask.installation.diagnosis import KINDS, Problem, diagnose
+from kube_flask.installation.diagnosis import COMPONENT, KINDS, Problem, diagnose, needs_events
 from kube_flask.installation.held_rollout import held_rollouts
 from kube_flask.installation.installation import STATEFUL_SET, Installation
 from kube_flask.typed import typed
@@ -25,7 +27,6 @@ __all__ = [
     "site_phase",
     "site_state",
     "start_problems",
-    "workload_problems",
 ]
 
 BAD_SETTINGS = 2
@@ -44,44 +45,53 @@ ON_A_LOST_NODE = ",False,True"
 
 def show(installation: Installation, shell: Shell, console: Console) -> int:
     """Print the status. Return 0 if `ha status` succeeds and there is no problem, else 1. Raises StepFailed."""
-    kubectl = installation.kubectl(shell, log_output=False)
-    with as_step_failure(installation.cluster):
-        pods = kubectl.run("get", "pods", installation.selector(), *POD_TABLE).strip()
-    instances = installation.selector(STATEFUL_SET)
-    table, healthy = ha_status(kubectl, instances)
-    found = problems(installation, shell)
-    unready = [one for one in found if one.what.startswith(inventory.NO_READY_POD)]
+    kubectl, instances = installation.kubectl(shell, log_output=False), installation.selector(STATEFUL_SET)
+    say = partial(console.print, markup=False, soft_wrap=True)
+    say(str(installation))
+    with ThreadPoolExecutor() as threads:
+        of_agents = threads.submit(ha_status, kubectl, instances)
+        of_kubernetes = threads.submit(problems, installation, shell)
+        with as_step_failure(installation.cluster):
+            say(kubectl.run("get", "pods", installation.selector(), *POD_TABLE).strip() or "no pods")
+        table, healthy = of_agents.result()
+        say(table)
+        found = of_kubernetes.result()
+    unready = [problem for problem in found if problem.what.startswith(inventory.NO_READY_POD)]
     if unready and is_standby_site(kubectl, instances):
-        found = [one for one in found if one not in unready]
-    for text in (str(installation), pods or "no pods", table, *map(paragraph, found)):
-        console.print(text, markup=False, soft_wrap=True)
+        found = [problem for problem in found if problem not in unready]
+    for problem in found:
+        say(paragraph(problem))
     return 0 if healthy and is_sound(found) else 1
 
 
 def problems(installation: Installation, shell: Shell) -> list[Problem]:
     """Return held rollouts, missing and unused objects, unprotected clients and failed starts. Raises StepFailed."""
-    kubectl = installation.kubectl(shell, log_output=False)
-    with as_step_failure(installation.cluster):
-        absent = inventory.check(installation, kubectl)
-        unused = unused_objects.check(installation, kubectl)
-        instances = kubectl.get("statefulsets,pods", installation.selector(STATEFUL_SET))["items"]
-        no_pod = absent_pods.check(kubectl, instances, installation.kubectl_command)
-    held = held_rollouts(instances, installation.kubectl_command)
-    remote = remote_clients.check(installation, kubectl)
-    failed_starts = absent_pods.merge(start_problems(installation, shell), no_pod)
-    # The command that corrects a failed start comes last, where the user looks for it.
-    return [*unused, *held, *absent, *remote, *failed_starts]
+    kubectl, command = installation.kubectl(shell, log_output=False), installation.kubectl_command
+    with as_step_failure(installation.cluster), ThreadPoolExecutor() as threads:
+        unused, absent, remote = (
+            threads.submit(check, installation, kubectl)
+            for check in (unused_objects.check, inventory.check, remote_clients.check)
+        )
+        objects = kubectl.get(KINDS, installation.selector())["items"]
+        instances = [item for item in objects if item["metadata"]["labels"].get(COMPONENT) == STATEFUL_SET]
+        no_pod = absent_pods.check(kubectl, instances, command)
+        failed_starts = absent_pods.merge(_diagnose(installation, kubectl, objects), no_pod)
+        held = held_rollouts(instances, command)
+        # The command that corrects a failed start comes last, where the user looks for it.
+        return [*unused.result(), *held, *absent.result(), *remote.result(), *failed_starts]
 
 
 def start_problems(installation: Installation, shell: Shell) -> list[Problem]:
     """Return why pods do not start. Raises StepFailed."""
     kubectl = installation.kubectl(shell, log_output=False)
     with as_step_failure(installation.cluster):
-        objects = kubectl.get(KINDS, installation.selector())["items"]
-        events = kubectl.get("events", "--sort-by=.lastTimestamp")["items"]
-    return diagnose(
-        objects, events, shlex.join(["kubectl", *installation.program[1:]]), installation.namespace
-    )
+        return _diagnose(installation, kubectl, kubectl.get(KINDS, installation.selector())["items"])
+
+
+def _diagnose(installation: Installation, kubectl: Kubectl, objects: list[dict[str, Any]]) -> list[Problem]:
+    events = kubectl.get("events", "--sort-by=.lastTimestamp")["items"] if needs_events(objects) else []
+    command = shlex.join(["kubectl", *installation.program[1:]])
+    return diagnose(objects, events, command, installation.namespace)
 
 
 def is_standby_site(kubectl: Kubectl, selector: str) -> bool:
@@ -91,7 +101,7 @@ def is_standby_site(kubectl: Kubectl, selector: str) -> bool:
 
 def site_phase(kubectl: Kubectl, selector: str) -> str | None:
     """Return the phase of the selected pods' site, which is "" for a restored copy, or None if no pod reports one."""
-    # `ha site` fails without the setting `site`, and in releases that have no sites.
+    # `ha site` fails without the setting `site`.
     output, has_site = _ha(kubectl, selector, "site", "status")
     state = site_state(output) if has_site else {}
     # The phase is also empty if no agent answers, or if a new site has not read the repository yet.
@@ -99,7 +109,7 @@ def site_phase(kubectl: Kubectl, selector: str) -> str | None:
 
 
 def site_state(output: str) -> dict[str, Any]:
-    """Return the JSON that `ha site` has printed, or {}. Older releases print their log lines beside it."""
+    """Return the JSON that `ha site` has printed, or {}. Log lines may come with it."""
     return next((dict(json.loads(line)) for line in output.splitlines() if line.startswith("{")), {})
 
 
@@ -118,16 +128,6 @@ def paragraph(problem: Problem) -> str:
 def ha_status(kubectl: Kubectl, selector: str, *flags: str) -> tuple[str, bool]:
     """Return the output of `ha status` from the first selected pod that responds, and whether it reports health."""
     return _ha(kubectl, selector, "status", *flags)
-
-
-def workload_problems(output: str) -> list[str] | None:
-    """Return the problems in the output of `ha status --json` if clients cause all of them, and otherwise None."""
-    try:
-        report = json.loads(output)
-        # Releases up to 0.15 report no such problems.
-        return list(report["why"]) if set(report["why"]) <= set(report.get("workload", ())) else None
-    except (ValueError, KeyError, TypeError):
-        return None
 
 
 def _ha(kubectl: Kubectl, selector: str, *arguments: str) -> tuple[str, bool]:

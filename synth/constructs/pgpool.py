@@ -88,9 +88,9 @@ def _add_extra_service(chart: Construct, settings: Settings) -> None:
         # The source's chart still has this Service, and the forwarder pods are in it.
         return
     name, meta = settings.pgpool.extra_service, object_metadata(settings, NAME)
-    meta = k8s.ObjectMeta(
-        name=name, namespace=meta.namespace, labels=meta.labels, annotations=meta.annotations
-    )
+    # By this annotation, `kube-flask deploy` recognises the Service once the settings no longer have its name.
+    annotations = {**(meta.annotations or {}), "kube-flask/extra-service": name}
+    meta = k8s.ObjectMeta(name=name, namespace=meta.namespace, labels=meta.labels, annotations=annotations)
     # kube-proxy matches endpoints by the port's name. If that changed when this Service replaces another
     # one, connections would be refused until the endpoints have followed.
     ports = _client_ports(settings.pgpool.extra_service_port_name)

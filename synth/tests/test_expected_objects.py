@@ -89,9 +89,19 @@ def status(platform, *, deleted=None, down=None, errors=None, phase="Running"):
             kind = resource.partition(".")[0]
             if kind in (errors or {}):
                 raise KubectlError(words, "failed", 1, stderr=errors[kind])
+            if "--no-headers" in words:
+                return "\n".join(
+                    f"{doc['metadata']['name']} Opaque" for doc in docs if doc["kind"] == "Secret"
+                )
             if resource == "services,pods":
                 pods = [pod_of(doc, phase) for doc in running if doc is not down]
                 return json.dumps({"items": [*(doc for doc in docs if doc["kind"] == "Service"), *pods]})
+            if "," in resource:
+                by_kind = {each.partition(".")[0]: each for each in resource.split(",")}
+                for refused in by_kind.keys() & (errors or {}).keys():
+                    raise KubectlError(words, "failed", 1, stderr=errors[refused])
+                ours = [doc for doc in docs if doc["kind"].lower() in by_kind]
+                return "\n".join(f"{by_kind[doc['kind'].lower()]}/{doc['metadata']['name']}" for doc in ours)
             found = [doc for doc in docs if doc["kind"].lower() == kind and doc["metadata"]["name"] in words]
             if "--output=json" in words:
                 return "".join(map(json.dumps, found))

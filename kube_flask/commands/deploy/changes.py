@@ -19,6 +19,10 @@ EFFECTS = {
     "pgpool": "one at a time, which disconnects their clients",
 }
 """What replacing a component's pods means for clients."""
+SWITCHOVER = (
+    "switchover: the new postgres.nodes takes effect with one, which pauses writes for a few seconds "
+    "and closes the sessions at port 5432"
+)
 REPOSITORY = ("kind", "host", "bucket", "path")
 """The keys of ha.json that locate the backup repository."""
 KINDS_FIRST = (*WORKLOADS, "Service", "NetworkPolicy", "ConfigMap")
@@ -38,11 +42,14 @@ class Changes:
     """The objects that are created or changed."""
     deleted: Sequence[str] = ()
     """The objects that the settings no longer generate."""
+    switches_over: bool = False
+    """Whether the number of voting instances changes, which takes a switchover."""
 
     def __str__(self) -> str:
         if not self.created and not self.changed and not self.deleted:
             return "nothing changes"
         restarts = "pods restart" if self.restarted else "no pod restarts"
+        restarts += ", one switchover" if self.switches_over and not self.restarted else ""
         deletions = f", {len(self.deleted)} to delete" if self.deleted else ""
         return f"{len(self.created)} to create, {len(self.changed)} to change, {restarts}{deletions}"
 
@@ -51,6 +58,7 @@ class Changes:
         groups = {"delete": self.deleted, "change": self.changed, "create": self.created}
         return [
             *(f"warning: {one}" for one in self.warnings),
+            *([SWITCHOVER] if self.switches_over else []),
             *(f"restart: {one}" for one in self.restarted),
             *(f"{title}: {line}" for title, names in groups.items() for line in _by_kind(names)),
         ]
@@ -82,7 +90,13 @@ def compare(wanted: Sequence[Object], live: Mapping[Key, Object], after: Mapping
         restarted=restarted,
         warnings=[line for one in changed for line in _warnings(live[one], after[one])],
         applied=frozenset(one for one in keys if one not in live or one in changed),
+        switches_over=any(_voters(live[one]) != _voters(after[one]) for one in changed),
     )
+
+
+def _voters(one: Object) -> int | None:
+    component = one["metadata"].get("labels", {}).get("app.kubernetes.io/name")
+    return one["spec"]["replicas"] if (one["kind"], component) == ("StatefulSet", "postgres") else None
 
 
 def _by_kind(names: Sequence[str]) -> list[str]:
@@ -111,7 +125,7 @@ def _config_warnings(old: Object, new: Object) -> Iterator[str]:
     """Warn of settings that are right only at certain times. The policy on the version may be absent."""
     had, wants = (one.get("postgres_version", versions.DEFAULT) for one in (old, new))
     if wants < had:
-        yield f"postgres.version goes from {had} to {wants}; no instance starts on data that `ha upgrade` has upgraded"
+        yield f"postgres.version goes from {had} to {wants}; no instance starts on data of a newer version"
     if "backup" in old and "backup" not in new:
         yield "backups and WAL archiving stop"
     elif "backup" in old and any(old["backup"].get(one) != new["backup"].get(one) for one in REPOSITORY):

@@ -37,17 +37,19 @@ from kube_flask.synth.output import write
 from kube_flask.synth.settings import Images, presets
 from kube_flask.synth.settings import Settings as Platform
 from kube_flask.synth.settings.default_file import MY_YAML, settings_files
+from kube_flask.synth.settings.files import read
 from kube_flask.synth.settings.ports import POOLED_PORT, PORT
 from kube_flask.synth.settings.published_images import is_published, load_with_published_images
-from kube_flask.synth.settings.sources import UsageError, to_stderr
+from kube_flask.synth.settings.sources import UsageError
 from kube_flask.synth.toolchain import ToolchainError
 from kube_flask.typed import typed
 
 __all__ = ["Deployment", "define", "how_to_connect", "run"]
 
 NOTHING_APPLIED = "nothing was applied"
-IS_EMPTY = ": has no settings"
-"""The end of the warning about an empty settings file."""
+NAMED_ROLES = 5
+NO_OPERATOR = "monitoring.coreos.com"
+"""Part of kubectl's error for a kind of the Prometheus Operator that the cluster lacks."""
 
 
 def define(parser: argparse.ArgumentParser) -> None:
@@ -83,13 +85,11 @@ def run(args: argparse.Namespace) -> int:
     if not args.settings and not args.preset:
         # Applying the defaults from the wrong folder would take away an installation's backups and sizes.
         raise StepFailed(f"there is no {MY_YAML} in this folder", "kube-flask init, or --settings FILE")
-    warnings: list[str] = []
-    try:
-        platform = load_with_published_images(args.preset, args.settings, args.set, warnings.append)
-    finally:
-        for line in warnings:
-            to_stderr(line)
-    empty_files = [line.removesuffix(IS_EMPTY) for line in warnings if line.endswith(IS_EMPTY)]
+    for file in args.settings:
+        if file.exists() and not file.is_file():
+            raise UsageError(f"{file}: is not a regular file, and the settings are read more than once")
+    platform = load_with_published_images(args.preset, args.settings, args.set)
+    empty_files = [str(file) for file in args.settings if not read(file)]
     if platform.images.registry == Images.registry and not args.no_build:
         raise StepFailed(
             "images.registry is not set, so the nodes cannot pull the images",
@@ -226,9 +226,14 @@ class Deployment:
         try:
             yield Kubectl(self.installation.program, log=shell.note)
         except KubectlError as error:
+            remedy = "correct that"
+            if "no matches for kind" in error.stderr and NO_OPERATOR in error.stderr:
+                remedy = (
+                    "install the Prometheus Operator, or remove monitoring.pod_monitor and monitoring.alerts"
+                )
             raise StepFailed(
                 f"{failure}: {error.stderr.strip() or error.reason}",
-                "correct that, and run the same command again",
+                f"{remedy}, and run the same command again",
                 has_explained=True,
             ) from error
 
@@ -240,13 +245,14 @@ def how_to_connect(platform: Platform, installation: Installation) -> str:
     secrets = role_secrets.identities(platform)
     lines += [
         f"  role {one['user']}, database {one['dbname']}: envFrom: [{{secretRef: {{name: {name}}}}}]"
-        for name, one in secrets.items()
+        for name, one in list(secrets.items())[:NAMED_ROLES]
     ] or ["  Declare a database first, such as `databases: {app: {}}`."]
-    kubectl = installation.kubectl_command
-    if name := next(iter(secrets), ""):
-        uri = f"$({kubectl} get secret {name} -o 'jsonpath={{.data.uri}}' | base64 -d)"
-        lines.append(f'psql:   {kubectl} exec -it {installation.named("postgres-0")} -- psql "{uri}"')
+    if len(secrets) > NAMED_ROLES:
+        lines.append(f"  and {len(secrets) - NAMED_ROLES} more roles, each with such a Secret")
     which = f" --namespace={installation.namespace} --name={shlex.quote(platform.name)}"
+    if first := next(iter(secrets.values()), None):
+        login = shlex.join([f"--database={first['dbname']}", f"--role={first['user']}"])
+        lines.append(f"psql:   {_command('kube-flask psql', installation)}{which} {login}")
     lines.append(f"status: {_command('kube-flask status', installation)}{which}")
     return "\n".join(lines)
 

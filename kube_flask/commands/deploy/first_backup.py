@@ -1,12 +1,11 @@
 """Decides from `ha status --json` whether `deploy` waits for the first backup to begin, continues, or fails."""
 
-import json
 from dataclasses import dataclass
-from typing import Any
 
 from kube_flask.base.shell import StepFailed
+from kube_flask.installation.ha_report import HaReport
 
-__all__ = ["PATIENCE_S", "READ_S", "SILENT_S", "Pending", "failure", "pending", "start_error"]
+__all__ = ["PATIENCE_S", "READ_S", "SILENT_S", "Pending", "failure", "pending"]
 
 PATIENCE_S = 180.0
 """How long an error must last to fail `deploy`.
@@ -17,8 +16,6 @@ SILENT_S = 600.0
 """How long `deploy` waits without an error. pgBackRest tries to connect up to 27 times, for 20 s each."""
 READ_S = 30.0
 """How long `deploy` waits for a restarted primary to read a repository that has backups, to report an error."""
-REPOSITORY_ERROR = "the backup repository ("
-"""How the agents begin an error of the repository."""
 
 
 @dataclass(frozen=True)
@@ -36,22 +33,12 @@ class Pending:
         return what + (f": {self.error}" if self.error else "")
 
 
-def pending(report: str, otherwise: Pending | None = None) -> Pending | None:
+def pending(report: HaReport, otherwise: Pending | None = None) -> Pending | None:
     """Return None if the primary has a backup or is making one, and `otherwise` if no instance reports on backups."""
-    backup = next((node["backup"] for node in _instances(report) if node.get("backup")), None)
-    if backup is None:
+    backups = next((instance.backups for instance in report.instances if instance.backups), None)
+    if backups is None:
         return otherwise
-    if backup["last"] is not None or backup["running"]:
-        return None
-    return Pending(backup["error"], is_first=not backup.get("exists"))
-
-
-def start_error(report: str) -> str:
-    """Return the repository's error for which a cluster without a primary does not start, or ""."""
-    instances = _instances(report)
-    if any(node.get("role") == "primary" for node in instances):
-        return ""
-    return next((node["note"] for node in instances if REPOSITORY_ERROR in (node.get("note") or "")), "")
+    return None if backups.has_begun else Pending(backups.error, is_first=not backups.exists)
 
 
 def failure(error: str) -> StepFailed:
@@ -61,10 +48,3 @@ def failure(error: str) -> StepFailed:
         "the manifests are applied, and the instances keep trying; correct that, and run the same command again",
         has_explained=True,
     )
-
-
-def _instances(report: str) -> list[dict[str, Any]]:
-    try:
-        return list(json.loads(report)["nodes"])
-    except (ValueError, KeyError, TypeError):
-        return []

@@ -17,6 +17,12 @@ from kube_flask.commands.deploy import (
     poolers,
     trusted_ca,
 )
+from kube_flask.commands.deploy.ineffective_settings import (
+    DEFAULT_CLASS,
+    growth_problem,
+    restore_problem,
+    zone_problem,
+)
 from kube_flask.commands.deploy.objects import Key, Object
 from kube_flask.installation import service_proxy
 from kube_flask.installation.diagnosis import Problem
@@ -26,7 +32,6 @@ from kube_flask.synth.settings.kubernetes_versions import NEWEST, OLDEST
 
 __all__ = ["Facts", "applicable", "eligible_nodes", "empty_settings", "inspect", "problems", "suggestions"]
 
-DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 VERBS = ("get", "create", "patch")
 """What a server-side apply needs. An object that exists needs no `create`."""
 
@@ -110,6 +115,9 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         *map(deleted_secrets.problem, facts.deleted),
         passphrase.changed(settings, facts.previous_passphrase) if facts.is_passphrase_changed else None,
         _nodes(facts.nodes, settings),
+        zone_problem(settings, eligible_nodes(facts.nodes or (), settings.postgres.pods)),
+        None if facts.classes is None else growth_problem(settings, facts.classes, facts.volumes or ()),
+        restore_problem(settings, own),
         poolers.node_local_problem(settings, _minor(facts.version), _pooler_nodes(facts, settings)),
         poolers.proxy_problem(settings, facts.proxy),
         trusted_ca.problem(settings.tls.secret, facts.certificates, trusted_ca.internal_names(settings)),

@@ -40,6 +40,7 @@ CLUSTER_SCOPED = ("PriorityClass", *POLICIES)
 OPERATOR_KINDS = ("PodMonitor", "PrometheusRule")
 COMPONENT, COPIES = "app.kubernetes.io/name", "secret-copies"
 PLATFORM, INVENTORY = "kube-flask/platform", "inventory.json"
+EXTRA_SERVICE = "kube-flask/extra-service"
 OTHER_TOOLS = (HELM_RELEASE, "argocd.argoproj.io/tracking-id", "kustomize.toolkit.fluxcd.io/name")
 """The annotations and labels with which Helm, Argo CD and Flux mark their objects."""
 OTHER_MANAGERS = ("helm", "helm-controller", "argocd-controller", "kustomize-controller")
@@ -122,6 +123,9 @@ def _has_our_name(settings: Settings, one: Object, *, is_listed: bool) -> bool:
         return name.startswith(f"{settings.namespace}.")
     if namespace != settings.namespace:
         return False
+    # A user's copy of the extra Service has this annotation too, but under another name.
+    if kind == "Service" and one["metadata"].get("annotations", {}).get(EXTRA_SERVICE) == name:
+        return True
     if re.fullmatch(f"{settings.named('')}({OPTIONAL[kind]})", name):
         return True
     # Without `cluster_scoped`, an administrator applies the admission policies together with their Roles.

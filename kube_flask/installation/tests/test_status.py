@@ -3,7 +3,7 @@
 import pytest
 
 from kube_flask.base.kubectl import Kubectl
-from kube_flask.installation.status import ha_status, is_standby_site, workload_problems
+from kube_flask.installation.status import ha_status, is_standby_site
 
 
 @pytest.mark.parametrize(
@@ -39,17 +39,3 @@ def test_one_pod_answers_for_the_settings(code, tried, tmp_path):
 def test_pods_on_lost_nodes_are_tried_last(pods, first):
     script = f'case "$1" in get) echo {pods} ;; *) echo "$2" ;; esac'
     assert ha_status(Kubectl(program=("sh", "-c", script, "kubectl")), "--selector=x") == (first, True)
-
-
-@pytest.mark.parametrize(
-    ("output", "expected"),
-    [
-        ('{"why": []}', []),
-        ('{"why": ["no primary"]}', None),
-        ('{"why": ["full"], "workload": ["full"]}', ["full"]),
-        ('{"why": ["full", "no primary"], "workload": ["full"]}', None),
-        ("no postgres pod is running", None),
-    ],
-)
-def test_a_deployment_does_not_wait_for_problems_that_clients_cause(output, expected):
-    assert workload_problems(output) == expected

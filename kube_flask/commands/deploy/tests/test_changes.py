@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from kube_flask.commands.deploy.changes import compare
+from kube_flask.commands.deploy.changes import SWITCHOVER, compare
 from kube_flask.commands.deploy.objects import by_key
 from kube_flask.commands.deploy.readiness import unfinished
 
@@ -39,9 +39,11 @@ def test_a_new_object_restarts_nothing():
     ]
 
 
-def test_scaling_restarts_nothing():
-    assert changes([postgres()], [postgres(replicas=5)])[1:] == [
-        "change: StatefulSet/postgres (from 3 to 5 pods)"
+def test_scaling_restarts_nothing_but_takes_a_switchover():
+    assert changes([postgres()], [postgres(replicas=5)]) == [
+        "0 to create, 1 to change, no pod restarts, one switchover",
+        SWITCHOVER,
+        "change: StatefulSet/postgres (from 3 to 5 pods)",
     ]
 
 
@@ -58,6 +60,7 @@ def test_what_can_hurt_comes_first_and_each_kind_has_its_line():
     ]
     assert changes([postgres(replicas=5)], [*new, postgres("b")])[1:] == [
         "warning: StatefulSet/postgres goes from 5 to 3 pods",
+        SWITCHOVER,
         "restart: the pods of StatefulSet/postgres, one at a time, with a switchover",
         "change: StatefulSet/postgres (from 5 to 3 pods)",
         "create: Service/b",

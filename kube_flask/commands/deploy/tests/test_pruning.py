@@ -19,6 +19,7 @@ EVERYTHING = (
     *("move.secret=source", "move.databases={shop: shop}"),
     *("move.service_selector={app: source}", "move.keep_service=true"),
 )
+EXTRA = {"kube-flask/platform": "a/b", "kube-flask/extra-service": "db"}
 NOTHING = "backup.kind=none", "network.policies=none", "tls.secret=own"
 
 
@@ -62,6 +63,9 @@ def copy_role(name):
         (todo(ownerReferences=[{"controller": True}]), True, [], False),
         (live("Job", "restore-test-0123456789"), False, [], False),
         (live("ConfigMap", "postgres-grow"), False, [], False),
+        (live("Service", "db", annotations=EXTRA), False, [], True),
+        (live("Service", "copy-of-db", annotations=EXTRA), False, [], False),
+        (live("Service", "db", annotations=EXTRA), False, ["pgpool.extra_service=db"], False),
         # Those of other tools and installations.
         (marked("meta.helm.sh/release-name"), True, [], False),
         (marked("argocd.argoproj.io/tracking-id"), True, [], False),
@@ -130,4 +134,4 @@ def test_every_optional_object_is_known_without_the_inventory(name):
         one["metadata"]["managedFields"] = [{"manager": "kubectl"}]
     deleted = objects.by_key(plan(after.settings, after.docs, [], applied).every)
     lost = objects.by_key(applied).keys() - objects.by_key(after.docs).keys()
-    assert list(map(str, lost ^ deleted.keys())) == ["Service/extra"]
+    assert list(map(str, lost ^ deleted.keys())) == []

@@ -70,7 +70,8 @@ def test_each_change_and_each_stuck_pod_is_shown_once_and_the_wait_continues(she
 
 
 def test_deploy_lists_the_pods_of_jobs_only_while_a_job_is_incomplete(shell, answer, monkeypatch):
-    monkeypatch.setattr(readiness._Rollout, "_unusable", lambda *_: "")
+    monkeypatch.setattr(readiness._Rollout, "_ask_agents", lambda *_, **__: None)
+    monkeypatch.setattr(readiness._Rollout, "may_exec", True)
     calls = answer([workload(3), job()], [], [workload(2), job("Complete")], [workload(3), job("Complete")])
     assert (
         readiness.wait(shell, INSTALLATION, Platform(), [workload(0), job()], 60) == "the database is ready"
