@@ -1,11 +1,9 @@
-"""Refuses a `tls.secret` whose `ca.crt` or host names would keep every new pod from starting.
+"""Refuses a `tls.secret` whose `ca.crt` or host names would keep every new pod from starting."""
 
-It compares only names. The pods check the signatures, for which Python's `ssl` needs the private key.
-"""
+from collections.abc import Mapping, Sequence
 
-import base64
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from kube_flask.installation.diagnosis import Problem
 from kube_flask.synth.settings import Settings
@@ -13,10 +11,6 @@ from kube_flask.synth.settings import Settings
 __all__ = ["KEYS", "internal_names", "problem"]
 
 KEYS = "ca.crt", "tls.crt"
-BLOCK = re.compile(r"-----BEGIN (?:TRUSTED )?CERTIFICATE-----(.*?)-----END", re.DOTALL)
-VERSION, CONSTRUCTED, LONG_FORM = 0xA0, 0x20, 0x80
-ALTERNATIVE_NAMES, DNS_NAME = bytes.fromhex("551d11"), 0x82
-Name = tuple[bytes, ...]
 
 
 def internal_names(settings: Settings) -> list[str]:
@@ -32,13 +26,16 @@ def problem(secret: str, public: Mapping[str, str], names: Sequence[str] = ()) -
     """Return what is wrong with the Secret's `KEYS`. `public` is empty if they were not read."""
     if not public:
         return None
-    trusted, chain = (list(_certificates(public[key])) for key in KEYS)
-    if not trusted or not chain:
-        key = "tls.crt" if trusted else "ca.crt"
-        what = f"the Secret {secret} has no certificate in the key {key}"
-        return Problem(what, "put it there, because the pods verify each other with it")
-    if {issuer for issuer, _, _ in chain} & {subject for _, subject, _ in trusted}:
-        hosts = chain[0][2]
+    certificates = {}
+    for key in KEYS:
+        try:
+            certificates[key] = x509.load_pem_x509_certificates(public[key].encode())
+        except (ValueError, x509.InvalidVersion):
+            what = f"the Secret {secret} has no certificate in the key {key}, or a damaged one"
+            return Problem(what, "put it there in PEM format, because the pods verify each other with it")
+    leaf, *intermediates = certificates["tls.crt"]
+    if _is_trusted(leaf, intermediates, certificates["ca.crt"]):
+        hosts = _hosts(leaf)
         missing = [one for one in names if not hosts & {one, f"*.{one.partition('.')[2]}"}]
         what = f"tls.crt of the Secret {secret} lacks {', '.join(missing)}, so no pod would start"
         return Problem(what, "issue it with the names in docs/how-to/tls.md") if missing else None
@@ -46,44 +43,32 @@ def problem(secret: str, public: Mapping[str, str], names: Sequence[str] = ()) -
     return Problem(what, "put the issuing CA into ca.crt, or append the intermediate CAs to tls.crt")
 
 
-def _certificates(pem: str) -> Iterator[tuple[Name, Name, set[str]]]:
-    """Yield the issuer, subject and host names of each readable certificate (RFC 5280, section 4.1)."""
-    for text in BLOCK.findall(pem):
-        try:
-            (_, certificate), *_ = _elements(base64.b64decode(text))
-            (_, signed), *_ = _elements(certificate)
-            _, _, issuer, _, subject, _, *more = (value for tag, value in _elements(signed) if tag != VERSION)
-            yield _name(issuer), _name(subject), set(_hosts(more[-1])) if more else set()
-        except ValueError:
-            continue
+def _is_trusted(
+    leaf: x509.Certificate, intermediates: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]
+) -> bool:
+    """Return whether signatures lead from the leaf to a trusted certificate, through intermediates in any order."""
+    reached, pending = {leaf}, [leaf]
+    while pending:
+        certificate = pending.pop()
+        if any(_has_issued(issuer, certificate) for issuer in trusted):
+            return True
+        issuers = {issuer for issuer in intermediates if _has_issued(issuer, certificate)} - reached
+        reached |= issuers
+        pending += issuers
+    return False
 
 
-def _hosts(extensions: bytes) -> Iterator[str]:
-    """Yield the DNS names in the extension subjectAltName."""
-    (_, listed), *_ = _elements(extensions)
-    for _, extension in _elements(listed):
-        identifier, *_, content = (value for _, value in _elements(extension))
-        if identifier == ALTERNATIVE_NAMES:
-            (_, names), *_ = _elements(content)
-            yield from (value.decode().lower() for tag, value in _elements(names) if tag == DNS_NAME)
+def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
 
 
-def _name(der: bytes) -> Name:
-    """Return a name's attributes. Like OpenSSL, ignore their string types, case and repeated spaces."""
-    return tuple(
-        part
-        for tag, value in _elements(der)
-        for part in (_name(value) if tag & CONSTRUCTED else value.lower().split())
-    )
-
-
-def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the tag and the content of each DER element. Raises ValueError."""
-    while der:
-        tag, size = der[:2]
-        start = 2
-        if size > LONG_FORM:
-            start += size - LONG_FORM
-            size = int.from_bytes(der[2:start])
-        yield tag, der[start : start + size]
-        der = der[start + size :]
+def _hosts(certificate: x509.Certificate) -> set[str]:
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+        return set()
+    return {name.lower() for name in names.get_values_for_type(x509.DNSName)}
