@@ -4,8 +4,9 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from decimal import Decimal
 from typing import Any, Literal
+
+from kube_flask.synth.settings.quantity import memory_bytes
 
 __all__ = [
     "MANAGER",
@@ -27,10 +28,6 @@ __all__ = [
 Object = dict[str, Any]
 ReplaceStep = Literal["save", "delete", "create", "restore-managers", "clean-up"]
 
-UNITS = {"n": Decimal(10) ** -9, "u": Decimal(10) ** -6, "m": Decimal(10) ** -3, "": Decimal(1)}
-UNITS |= {unit: Decimal(1000) ** power for power, unit in enumerate("kMGTPE", 1)}
-UNITS |= {f"{unit}i": Decimal(1024) ** power for power, unit in enumerate("KMGTPE", 1)}
-QUANTITY = re.compile(r"(\d+\.?\d*|\.\d+)(?:([eE][+-]?\d+)|(" + "|".join(UNITS) + "))")
 SETTING = re.compile(r"(?=[0.]*[1-9])[0-9]+(\.[0-9]+)?([kMGTP]|[KMGTP]i)")
 """The format of the setting `storage.size`, except that a unit is required: a size in bytes is surely a typo."""
 MANAGER = "kube-flask-grow"
@@ -41,12 +38,9 @@ SERVER_FIELDS = ("uid", "resourceVersion", "generation", "creationTimestamp", "m
 """Metadata fields that the API server sets."""
 
 
-def number(quantity: str) -> Decimal:
+def number(quantity: str) -> int:
     """Return the bytes in a Kubernetes quantity. Raises ValueError."""
-    found = QUANTITY.fullmatch(quantity)
-    if not found:
-        raise ValueError(f"{quantity!r} is not a Kubernetes quantity")
-    return Decimal(found[1] + found[2]) if found[2] else Decimal(found[1]) * UNITS[found[3]]
+    return memory_bytes(quantity)
 
 
 @dataclass(frozen=True)

@@ -11,18 +11,20 @@ __all__ = ["cpu_cores", "exact", "memory_bytes", "memory_mb"]
 
 UNITS = {unit: Fraction(1000) ** power for power, unit in enumerate(("n", "u", "m", "", *"kMGTPE"), -3)}
 UNITS |= {f"{unit}i": Fraction(1024) ** power for power, unit in enumerate("KMGTPE", 1)}
-QUANTITY = re.compile(
-    r"\+?(?=[0.]*[1-9])(?P<number>[0-9]{1,30}(?:\.[0-9]{0,30})?|\.[0-9]{1,30})"
+GRAMMAR = re.compile(
+    r"\+?(?P<number>[0-9]{1,30}(?:\.[0-9]{0,30})?|\.[0-9]{1,30})"
     rf"(?:[eE](?P<exponent>[-+]?[0-9]{{1,2}})|(?P<unit>{'|'.join(UNITS)}))"
 )
-"""Kubernetes' grammar, for quantities above zero: 512Mi, 1.5Gi, 250m, .5 or 129e6."""
-MEMORY = CPU = QUANTITY
+"""Kubernetes' grammar for quantities that are not negative: 512Mi, 1.5Gi, 250m, .5 or 129e6."""
+QUANTITY = re.compile(rf"(?=\+?[0.]*[1-9]){GRAMMAR.pattern}")
+"""A quantity above zero, as the settings require."""
+MEMORY = QUANTITY
 
 
 @lru_cache
 def exact(text: str, of: str) -> Fraction:
-    """Return the value of a quantity. Raises ValueError for an invalid quantity or 0."""
-    match = QUANTITY.fullmatch(text)
+    """Return the value of a quantity. Raises ValueError."""
+    match = GRAMMAR.fullmatch(text)
     if not match:
         raise ValueError(f"{text!r} is not a valid quantity of {of}")
     factor = Fraction(10) ** int(match["exponent"]) if match["exponent"] else UNITS[match["unit"]]
@@ -30,7 +32,7 @@ def exact(text: str, of: str) -> Fraction:
 
 
 def memory_bytes(text: str) -> int:
-    """Return the bytes in a quantity such as 512Mi, rounded up. Raises ValueError for an invalid quantity or 0."""
+    """Return the bytes in a quantity such as 512Mi, rounded up. Raises ValueError."""
     return math.ceil(exact(text, "memory"))
 
 
@@ -40,5 +42,5 @@ def memory_mb(text: str) -> int:
 
 
 def cpu_cores(text: str) -> float:
-    """Return the cores in a quantity such as 250m or 1.5. Raises ValueError for an invalid quantity or 0."""
+    """Return the cores in a quantity such as 250m or 1.5. Raises ValueError."""
     return float(exact(text, "CPU"))
