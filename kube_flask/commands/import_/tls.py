@@ -9,15 +9,7 @@ __all__ = ["translate_tls"]
 
 
 def translate_tls(draft: Draft) -> None:
-    """Admit clients without TLS, unless they can use it at the old release and all through the move."""
-    has_tls = all(is_on(at(draft.release.values, f"{pods}.tls.enabled")) for pods in ("pgpool", "postgresql"))
-    is_renamed = any(new != old for new, old in draft.value("move.databases", {}).items())
-    if not has_tls:
-        draft.set("tls.mode", "prefer", why="the chart runs without TLS; remove this once all clients use it")
-    elif is_renamed:
-        draft.set("tls.mode", "prefer", why="until the switch, the new database name works only without TLS")
-    else:
-        draft.notes.append(
-            "The chart offers TLS, and kube-flask requires it. If a client connects without TLS, as Gitea and Node's "
-            "pg do by default, add `tls: {mode: prefer}`."
-        )
+    """Admit clients without TLS, as Bitnami's chart does even if it offers TLS."""
+    has_tls = any(is_on(at(draft.release.values, f"{pods}.tls.enabled")) for pods in ("pgpool", "postgresql"))
+    reason = "the chart also admits clients without TLS" if has_tls else "the chart runs without TLS"
+    draft.set("tls.mode", "prefer", why=f"{reason}; remove this after the move, once all clients use it")

@@ -1,4 +1,4 @@
-"""`import` requires TLS only of an application that can use it all through the move."""
+"""`import` keeps admitting the clients that connect without TLS."""
 
 import pytest
 
@@ -7,17 +7,8 @@ from kube_flask.commands.import_.tests.test_translate import translated
 ON = "tls: {enabled: true}"
 
 
-@pytest.mark.parametrize(
-    ("postgresql", "pgpool", "mode"),
-    [
-        ("database: shop", "", "prefer"),
-        ("database: shop", ON, "prefer"),
-        (f"database: shop, {ON}", "", "prefer"),
-        (f"database: shop, {ON}", ON, "require"),
-        pytest.param(ON, ON, "prefer", id="a renamed database"),
-    ],
-)
-def test_the_mode_follows_the_charts_tls(postgresql, pgpool, mode):
-    draft, settings = translated(f"postgresql: {{{postgresql}}}\npgpool: {{{pgpool}}}")
-    assert settings.tls.mode == mode
-    assert any("tls: {mode: prefer}" in note for note in draft.notes) == (mode == "require")
+@pytest.mark.parametrize("postgresql", ["database: shop", f"database: shop, {ON}", ON])
+@pytest.mark.parametrize("pgpool", ["", ON])
+def test_clients_without_tls_are_admitted_whatever_the_chart_offers(postgresql, pgpool):
+    _, settings = translated(f"postgresql: {{{postgresql}}}\npgpool: {{{pgpool}}}")
+    assert settings.tls.mode == "prefer"
