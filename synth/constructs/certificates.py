@@ -22,6 +22,8 @@ BACKOFF_LIMIT = 10
 DEADLINE_S = 600
 MINUTE = 43
 """The minute of the hourly run. It avoids the full hour, when many other CronJobs start."""
+PORT_FORWARD = ("localhost", "127.0.0.1")
+"""The hosts of `kubectl port-forward`. Each installation has its own CA, so no other server passes as this one."""
 SHORT_LIVED_MIN = 180
 """A certificate valid for fewer minutes than this can expire between two hourly runs.
 
@@ -38,7 +40,7 @@ JOB_NAME = k8s.EnvVar(
 
 
 def names(settings: Settings) -> list[str]:
-    """Return the certificate's names: every Service and pod name, in short and qualified forms, and `tls.names`."""
+    """Return the certificate's names: those of all Services and pods, of a port-forward, and `tls.names`."""
     suffixes = [f".{settings.namespace}.svc.{settings.cluster_domain}", f".{settings.namespace}.svc"]
     suffixes += [f".{settings.namespace}", ""]
     pods = [
@@ -48,7 +50,7 @@ def names(settings: Settings) -> list[str]:
     ]
     short = filter(None, (*map(settings.named, SERVICES), settings.pgpool.extra_service))
     services = [f"{service}{suffix}" for service in short for suffix in suffixes]
-    return list(dict.fromkeys([*services, *pods, *settings.tls.names]))
+    return list(dict.fromkeys([*services, *pods, *PORT_FORWARD, *settings.tls.names]))
 
 
 def schedule(valid_min: int) -> str:

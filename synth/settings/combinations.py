@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import difflib
 import zoneinfo
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from kube_flask.synth.settings import Images, Settings
+from kube_flask.synth.settings.databases import OF_LOGINS
 from kube_flask.synth.settings.sources import PRESET, SourcedValue
 from kube_flask.synth.settings.value_types import require
 
-__all__ = ["check_demo_login", "ineffective", "without_unusable_preset_values"]
+__all__ = [
+    "check_demo_login",
+    "ineffective",
+    "without_login_settings_of_groups",
+    "without_unusable_preset_values",
+]
 
 ZONE = "topology.kubernetes.io/zone"
 TIME_ZONES = ("postgres.parameters.timezone", "postgres.parameters.log_timezone")
@@ -23,6 +29,23 @@ def without_unusable_preset_values(given: Mapping[str, SourcedValue]) -> dict[st
     if of_class and of_class.source.startswith(PRESET) and not (kind and kind.value == "LoadBalancer"):
         del found["todo.load_balancer_class"]
     return found
+
+
+def without_login_settings_of_groups(
+    given: Mapping[str, SourcedValue], say: Callable[[str], object]
+) -> dict[str, SourcedValue]:
+    """Drop what only a login needs from each role with `login: false`, so that this one line locks a role out."""
+    kept = dict(given)
+    for name, written in given.items():
+        match name.split("."):
+            # A twin stays an error, because its role's rotation depends on it.
+            case ["roles", role, setting, *_] if setting in OF_LOGINS and setting != "twin_of":
+                login = given.get(f"roles.{role}.login")
+                if login and login.value is False:
+                    del kept[name]
+                    if written.value:
+                        say(f"{written.source}: {name} has no effect while the role has login: false")
+    return kept
 
 
 def check_demo_login(settings: Settings) -> None:
@@ -39,7 +62,7 @@ def ineffective(settings: Settings, given: Mapping[str, SourcedValue]) -> Iterat
     """Yield a warning for each setting or group that the user wrote and that does not do what it seems to."""
     # An empty value, such as `node_port: 0` or `tolerations: []`, asks for nothing.
     written = {name: one for name, one in given.items() if one.value and not one.source.startswith(PRESET)}
-    for prefix, applies, why in _rules(settings):
+    for prefix, applies, why in _rules(settings, given):
         names = [name for name in written if f"{name}.".startswith(f"{prefix}.")] if applies else []
         if names:
             yield f"{written[names[0]].source}: {names[0]} {why}"
@@ -59,7 +82,7 @@ def _unknown_time_zone(zone: str) -> str:
     return f"is {zone!r}, a time zone that this machine does not know and PostgreSQL may refuse; {advice}"
 
 
-def _rules(settings: Settings) -> list[tuple[str, bool, str]]:
+def _rules(settings: Settings, given: Mapping[str, SourcedValue]) -> list[tuple[str, bool, str]]:
     """Return each setting or group, whether it is ineffective with these settings, and why."""
     todo, images, backup = settings.todo, settings.images, settings.backup
     is_internal = todo.enabled and todo.service_type == "ClusterIP"
@@ -67,6 +90,12 @@ def _rules(settings: Settings) -> list[tuple[str, bool, str]]:
     disabled = "has no effect while todo.enabled is false"
     no_registry = images.registry == Images.registry
     return [
+        (
+            "monitoring.labels",
+            # A file that switches the objects off cannot remove the labels of an earlier file.
+            not any(f"monitoring.{name}" in given for name in ("pod_monitor", "alerts", "dashboard")),
+            "has no effect without pod_monitor, alerts or dashboard; enable one, or remove this",
+        ),
         ("todo", not todo.enabled, disabled),
         ("network.browsers", not todo.enabled, disabled),
         ("todo.node_port", is_internal, internal),

@@ -15,6 +15,7 @@ from kube_flask.synth.settings.all_errors import MAX_ERRORS, combined, errors_of
 from kube_flask.synth.settings.combinations import (
     check_demo_login,
     ineffective,
+    without_login_settings_of_groups,
     without_unusable_preset_values,
 )
 from kube_flask.synth.settings.config_size import check_config_size
@@ -122,7 +123,7 @@ def _combine(
 
 def _validated(given: Mapping[str, SourcedValue], say: Callable[[str], object]) -> Settings:
     """Build the settings from values by dotted name, and warn. Raises InvalidSetting for the first error."""
-    given = without_unused_backup_settings(given, say)
+    given = without_login_settings_of_groups(without_unused_backup_settings(given, say), say)
     written, given = given, with_implied_defaults(without_unusable_preset_values(given))
     settings = _build(given) if POOLED_CLIENTS in given else _with_pooled_clients(given, say)
     _warn_of_short_monitor_interval(settings, given, say)

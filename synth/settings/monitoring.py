@@ -39,9 +39,6 @@ class Monitoring:
     """The address at which your team reads docs/how-to/troubleshooting.md. If set, each alert links to its runbook."""
 
     def __post_init__(self) -> None:
-        is_used = self.pod_monitor or self.alerts or self.dashboard
-        why = "has no effect without pod_monitor, alerts or dashboard; enable one, or remove this"
-        require(is_used or not self.labels, "labels", why)
         for one in self.labels:
             reserved = one.startswith(("app.kubernetes.io/", "kube-flask/"))
             require(not reserved, f"labels.{one}", "is a label reserved by kube-flask; choose another name")

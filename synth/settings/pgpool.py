@@ -89,7 +89,7 @@ class Pgpool:
     """That Service's `externalTrafficPolicy`. With Local, the pods see the clients' addresses."""
     node_local: Flag = False
     """If true, clients use the pooler pod on their own node, so that no other node's failure hangs their connections.
-    `replicas` then defaults to `postgres.nodes`. See docs/how-to/node-failure.md."""
+    It needs Kubernetes 1.34. `replicas` then defaults to `postgres.nodes`. See docs/how-to/node-failure.md."""
     client_grace_s: Annotated[int, IntRange(1, 3600, "seconds")] = 30
     """With `node_local`, how long a terminating pooler pod keeps its sessions before it starts to drain them.
     Use your applications' longest `terminationGracePeriodSeconds`.

@@ -104,13 +104,24 @@ def test_the_dashboards_of_deployments_do_not_replace_each_other():
     assert max(len(one["uid"]) for one in models) <= 40
 
 
-@pytest.mark.parametrize(
-    ("sets", "message"),
-    [
-        (["monitoring.labels.release=a"], "has no effect without pod_monitor"),
-        ([*ENABLED, "monitoring.labels.app.kubernetes.io/name=a"], "reserved"),
-    ],
-)
-def test_invalid_labels_are_refused(sets, message):
-    with pytest.raises(UsageError, match=message):
-        load(sets=sets)
+def test_a_reserved_label_is_refused():
+    with pytest.raises(UsageError, match="reserved"):
+        load(sets=[*ENABLED, "monitoring.labels.app.kubernetes.io/name=a"])
+
+
+def test_labels_without_objects_get_a_warning():
+    warnings = []
+    load(sets=["monitoring.labels.release=a"], say=warnings.append)
+    assert sum("has no effect without pod_monitor" in line for line in warnings) == 1
+
+
+def test_a_second_file_switches_monitoring_off(tmp_path):
+    production, staging = tmp_path / "my.yaml", tmp_path / "staging.yaml"
+    production.write_text(
+        "monitoring: {pod_monitor: true, alerts: true, dashboard: true, labels: {release: a}}"
+    )
+    staging.write_text("monitoring: {pod_monitor: false, alerts: false, dashboard: false}")
+    warnings = []
+    monitoring = load(file=[production, staging], say=warnings.append).monitoring
+    assert (monitoring.pod_monitor, monitoring.alerts, monitoring.dashboard) == (False, False, False)
+    assert not [line for line in warnings if "monitoring" in line]

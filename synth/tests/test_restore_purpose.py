@@ -53,6 +53,18 @@ def test_inherited_settings_get_one_line(inherited, restore, note):
     assert [note in line for line in notes] == ([True] if note else [])
 
 
+def test_the_warning_of_a_copy_names_the_settings_as_they_are_written():
+    warnings = []
+    sets = [
+        "databases.web=",
+        "roles.web.namespaces=shop",
+        "roles.web.secret_name=old",
+        "restore.purpose=copy",
+    ]
+    load(sets=sets, say=warnings.append)
+    assert any("so roles.web.namespaces and roles.web.secret_name will" in line for line in warnings)
+
+
 def test_the_purpose_restarts_only_the_instances_and_stays_out_of_the_group_that_older_agents_check():
     plain, copy = restored({}), restored({}, purpose="copy", run_jobs=True)
     assert ha_json(copy) == ha_json(plain) | {"restore_purpose": "copy", "restore_run_jobs": True}

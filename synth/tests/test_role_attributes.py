@@ -33,22 +33,31 @@ def test_groups_and_creators_get_only_the_databases_that_are_named():
         "ci": (True, (), ("CREATEDB", "CREATEROLE")),
         "ci_2": (True, (), ()),
     }
-    # Older agents, `rotate` and `site` read only `roles`.
+    # `rotate` and `site` read only `roles`.
     assert written["roles"].keys() == {"hr", "blog", "app", "revoked", "ci", "ci_2"}
     assert {one["user"] for one in role_secrets.identities(settings).values()} == written["roles"].keys()
 
 
 @pytest.mark.parametrize(
+    "more",
+    [{"connections": 5}, {"namespaces": ["web"]}, {"password_from": {"secret": "a"}}, {"secret_name": "b"}],
+)
+def test_one_line_ends_a_login(more):
+    def with_role(said, **role):
+        return from_mapping(
+            {"databases": {"hr": {}}, "roles": {"ann": {"databases": ["hr"], **role}}}, said.append
+        )
+
+    warnings = []
+    assert with_role(warnings, **more) != with_role(warnings)
+    assert with_role(warnings, **more, login=False) == with_role(warnings, login=False)
+    assert sum("has no effect while the role has login: false" in line for line in warnings) == 1
+
+
+@pytest.mark.parametrize(
     ("roles", "says"),
     [
-        (
-            {"g": {"login": False, "namespaces": ["web"]}},
-            "roles.g.namespaces is set for a role with login: false",
-        ),
-        (
-            {"g": {"login": False, "password_from": {"secret": "a"}}},
-            "roles.g.password_from is set for a role",
-        ),
+        ({"g": {"login": False, "twin_of": "hr"}}, "roles.g.twin_of is set for a role with login: false"),
         ({"g": {"login": False}, "two": {"twin_of": "g"}}, "names g, which has no login"),
         ({"two": {"twin_of": "hr", "createrole": True}}, "roles.two.createrole is set for a twin"),
         ({"todo": {"login": False}}, "roles.todo is a role of kube-flask's own"),

@@ -33,6 +33,8 @@ def test_the_certificate_covers_all_services_and_the_extra_names() -> None:
         "pgpool-ro.shop",
         "*.postgres.shop.svc.cluster.local",
         "db.example.org",
+        "localhost",
+        "127.0.0.1",
     } <= set(named)
 
 

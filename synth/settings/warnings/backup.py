@@ -79,7 +79,7 @@ def _purpose(settings: Settings) -> Iterator[str]:
     restore = settings.restore
     shared = [
         *(["site"] if settings.site.name else []),
-        *(f"roles.{name}.namespaces" for name in settings.copied_roles),
+        *(f"roles.{name}" for name in settings.copied_roles),
         *settings.client_addresses,
     ]
     if restore.purpose == "replacement":

@@ -113,10 +113,7 @@ def _connections(settings: Settings, given: Mapping[str, SourcedValue]) -> Itera
 
 
 def _node_local(settings: Settings) -> Iterator[str]:
-    if not settings.pgpool.node_local:
-        return
-    yield "pgpool.node_local needs Kubernetes 1.34 or later; 1.33 refuses its Services"
-    if settings.tls.secret:
+    if settings.pgpool.node_local and settings.tls.secret:
         yield (
             f"pgpool.node_local does not cover the host {settings.named('pgpool')}; the certificate in tls.secret must "
             f"include {settings.host('pgpool-rw')}, and applications must use that name"
