@@ -111,7 +111,7 @@ def databases_json(settings: Settings) -> dict[str, Any]:
         one.name: {
             # The todo application's password is in the Secret that all pods mount.
             "secret": settings.named(secret_name(one.name)) if one.name in with_secret else "",
-            "keys": _keys_for_older_agents(settings, one) if one.name in with_secret else {},
+            "keys": _identity(one) if one.name in with_secret else {},
             "in": list(one.role.member_of),
             "databases": list(one.databases),
             "connections": one.role.connections,
@@ -126,7 +126,6 @@ def databases_json(settings: Settings) -> dict[str, Any]:
         }
         for one in (*settings.logins, *settings.groups)
     }
-    # An older agent would give a login to everything in `roles`.
     groups = {one.name: roles.pop(one.name) for one in settings.groups}
     declared = {"databases": databases, "roles": roles} | ({"groups": groups} if groups else {})
     if not with_secret:
@@ -145,7 +144,7 @@ def secret_keys(settings: Settings, login: Login) -> dict[str, str]:
     return _for_role(key_templates(settings, first_host(settings)), login)
 
 
-def key_templates(settings: Settings, host: str, *, timeouts: bool = True) -> dict[str, str]:
+def key_templates(settings: Settings, host: str) -> dict[str, str]:
     """Return the key templates of any role's Secret, usable with `envFrom` or as single keys.
 
     `{user}` and `{dbname}` stand for the role and its database, `{plain}` for the password, and `{password}` for the
@@ -164,33 +163,28 @@ def key_templates(settings: Settings, host: str, *, timeouts: bool = True) -> di
         keys |= {f"{prefix}host": ",".join(hosts), f"{prefix}port": str(port)}
         address = ",".join(f"{one}:{port}" for one in hosts)
         suffix = f"_{prefix[:-1].upper()}" if prefix else ""
-        for key, url in _urls(address, tls, finds_primary=prefix == "direct-", timeouts=timeouts).items():
+        for key, url in _urls(address, tls, finds_primary=prefix == "direct-").items():
             keys |= {prefix + key: url, VARIABLES[key] + suffix: url}
     keys |= {"PGHOST": host, "PGPORT": str(PORT), "PGUSER": "{user}", "PGPASSWORD": "{plain}"}
     keys |= {"PGDATABASE": "{dbname}"}
-    return keys | ({"PGCONNECT_TIMEOUT": str(CONNECT_TIMEOUT_S)} if timeouts else {})
+    return keys | {"PGCONNECT_TIMEOUT": str(CONNECT_TIMEOUT_S)}
 
 
-def _urls(address: str, tls: dict[str, str], *, finds_primary: bool, timeouts: bool) -> dict[str, str]:
+def _urls(address: str, tls: dict[str, str], *, finds_primary: bool) -> dict[str, str]:
     """Return an endpoint's URLs by key.
 
     `uri` has none of libpq's timeouts, because asyncpg and pgx reject them. It leaves `sslmode` to `PGSSLMODE`, because
     Node's `pg` discards the application's `ssl` option, and with it the CA, if the URL has that parameter.
     """
     libpq = {"target_session_attrs": "read-write"} if finds_primary else {}
-    jdbc = ({"targetServerType": "primary"} if finds_primary else {}) | dict(JDBC_OPTIONS if timeouts else {})
+    jdbc = ({"targetServerType": "primary"} if finds_primary else {}) | dict(JDBC_OPTIONS)
     jdbc |= tls | {"user": "{user}", "password": "{password}"}
     uri = f"postgresql://{{user}}:{{password}}@{address}/{{dbname}}"
-    urls = {
+    return {
         "uri": f"{uri}?{urlencode(libpq)}" if libpq else uri,
         "jdbc-uri": f"jdbc:postgresql://{address}/{{dbname}}?{urlencode(jdbc, safe='{}')}",
+        "libpq-uri": f"{uri}?{urlencode({**libpq, **LIBPQ_OPTIONS, **tls})}",
     }
-    return urls | ({"libpq-uri": f"{uri}?{urlencode({**libpq, **LIBPQ_OPTIONS, **tls})}"} if timeouts else {})
-
-
-def _keys_for_older_agents(settings: Settings, login: Login) -> dict[str, str]:
-    """Return the keys that an older agent maintains during an upgrade. It does not check the certificate."""
-    return _for_role(key_templates(settings, settings.host(HEADLESS_SERVICE), timeouts=False), login)
 
 
 def _identity(login: Login) -> dict[str, str]:

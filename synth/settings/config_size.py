@@ -16,7 +16,7 @@ MAX_CONFIG_MAP_BYTES = 1 << 20
 """Kubernetes' limit for the data of one ConfigMap."""
 OTHER_FILES_BYTES = 4096
 """The space that is left for the ConfigMap's other files."""
-MIN_LOGIN_BYTES, MIN_GRANT_BYTES = 1500, 12
+MIN_LOGIN_BYTES, MIN_GRANT_BYTES = 200, 12
 """Lower bounds for a login role, and for each database that it may connect to, in databases.json."""
 
 
@@ -30,8 +30,8 @@ def check_config_size(settings: Settings) -> None:
     beside = f" beside the {others} of `{other}`" if others else ""
     raise SettingsError(
         part,
-        f"has {count} entries, but at most {max(too_many - 1, 0)} fit{beside} into a ConfigMap's 1 MiB; each owner "
-        "and role takes about 4 KiB, so give several databases the same `owner`, or use several deployments",
+        f"has {count} entries, but at most {max(too_many - 1, 0)} fit{beside} into a ConfigMap's 1 MiB; "
+        "give the roles fewer databases, or use several deployments",
     )
 
 

@@ -11,7 +11,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from kube_flask.synth.settings.extensions import extension_error
-from kube_flask.synth.settings.input_limits import MAX_NAMESPACES
+from kube_flask.synth.settings.input_limits import MAX_NAMESPACES, MAX_ROLES
 from kube_flask.synth.settings.value_types import (
     DNS_NAME,
     Flag,
@@ -222,6 +222,12 @@ def validate_databases(
             if why := extension_error(extension, packages, major):
                 raise SettingsError(f"{where}.extensions", why)
     every = {*roles, *_owners(databases)}
+    require(
+        len(every) <= MAX_ROLES,
+        "roles" if len(roles) > len(databases) else "databases",
+        f"results in {len(every):,} roles and owners, but the limit is {MAX_ROLES:,}; give several databases the same "
+        "`owner`, or use several deployments",
+    )
     for name, role in roles.items():
         _check_not_reserved(f"roles.{name}", name)
         for other in role.member_of:
@@ -265,7 +271,7 @@ def logins(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> Iter
 def _with_groups(name: str, roles: Mapping[str, Role]) -> dict[str, Role]:
     """Return a role and the group roles whose databases it gets."""
     groups = (one for one in sorted(granted_roles(name, roles)) if one in roles and not roles[one].login)
-    return {name: roles.get(name, Role())} | {one: roles[one] for one in groups}
+    return {name: roles.get(name) or Role()} | {one: roles[one] for one in groups}
 
 
 def check_named_databases(databases: Mapping[str, Database], roles: Mapping[str, Role]) -> None:

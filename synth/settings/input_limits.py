@@ -11,6 +11,7 @@ __all__ = [
     "MAX_BYTES",
     "MAX_DEPTH",
     "MAX_NAMESPACES",
+    "MAX_ROLES",
     "MAX_VALUES",
     "TOO_DEEP",
     "TOO_LARGE",
@@ -25,6 +26,8 @@ MAX_VALUES = 50_000
 """The most keys and values. A YAML alias counts as everything that it stands for."""
 MAX_NAMESPACES = 100
 """The most namespaces that get copies of Secrets. Each adds objects to dist/, and requests to the primary's checks."""
+MAX_ROLES = 1000
+"""The most roles, including the databases' owners. They fit into the agents' ConfigMap with names of any length."""
 
 TOO_LARGE = "is larger than 1 MiB; check that it is the right file"
 TOO_DEEP = f"is nested too deeply; the limit is {MAX_DEPTH} levels"

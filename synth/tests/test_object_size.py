@@ -13,14 +13,29 @@ def databases(count, **each):
     return {"databases": {f"tenant_{number}": each for number in range(count)}}
 
 
+@pytest.mark.full
 def test_the_number_in_the_error_is_the_most_that_fit():
     from kube_flask.synth.constructs import agent_config
 
-    with pytest.raises(UsageError, match="databases has 1000 entries") as refused:
-        from_mapping(databases(1000))
+    names = [f"{number:d>60}" for number in range(50)]
+
+    def with_roles(count):
+        roles = {f"r{number}": {"databases": names} for number in range(count)}
+        return from_mapping({"databases": {name: {"owner": "all"} for name in names}, "roles": roles})
+
+    with pytest.raises(UsageError, match="roles has 300 entries") as refused:
+        with_roles(300)
     most = int(re.search(r"at most (\d+) fit", str(refused.value))[1])
-    size = sum(map(len, agent_config.data(from_mapping(databases(most))).values()))
+    size = sum(map(len, agent_config.data(with_roles(most)).values()))
     assert 2**20 - 8192 < size <= 2**20
+
+
+@pytest.mark.full
+def test_the_number_of_owners_that_fit_does_not_depend_on_their_names():
+    names = [f"{number:d>60}" for number in range(1001)]
+    assert len(from_mapping({"databases": dict.fromkeys(names[:1000])}).logins) == 1000
+    with pytest.raises(UsageError, match="1,001 roles and owners, but the limit is 1,000"):
+        from_mapping({"databases": dict.fromkeys(names)})
 
 
 def test_a_thousand_databases_with_one_owner_fit():

@@ -4,7 +4,7 @@ import pytest
 
 from kube_flask.synth.constructs.agent_config import ha_json, read_at_start
 from kube_flask.synth.constructs.role_secrets import other_namespaces
-from kube_flask.synth.settings.load import UsageError, from_mapping
+from kube_flask.synth.settings.load import UsageError, from_mapping, load
 from kube_flask.synth.settings.warnings.backup import backup_notes
 
 LINEAGE = "20261218-210405-3f9c"

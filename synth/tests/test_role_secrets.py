@@ -13,6 +13,7 @@ from ha.databases.role_secrets import RoleSecrets, filled
 from ha.databases.tests.test_role_secrets import Server
 from ha.net import tls, x509
 from ha.tests.certificates import DAY, NOW, OURS, mount
+from kube_flask.installation.role_keys import roles_with_all_keys
 from kube_flask.synth.client_options import JDBC_OPTIONS, KEEPALIVE_SYSCTLS, LIBPQ_OPTIONS, TLS_KEYS
 from kube_flask.synth.constructs import agent_config, certificates
 from kube_flask.synth.constructs.role_secrets import databases_json, secrets
@@ -69,8 +70,9 @@ def test_an_upgrade_adds_the_keys_at_once_and_the_host_when_all_pods_present_it(
         settings.host("pgpool-rw"),
         settings.named("db-shop"),
     )
-    values = filled(databases_json(settings)["roles"]["shop"]["keys"], "x")
-    assert "pgpool-rw" not in json.dumps(values), "an older agent would write these without any check"
+    declared = roles_with_all_keys(databases_json(settings))["shop"]["keys"]
+    values = {key: text for key, text in filled(declared, "x").items() if "libpq" not in key.lower()}
+    assert "pgpool-rw" not in json.dumps(values), "`rotate` writes these without checking the certificate"
     server, now = Server(), 0.0
     agent = RoleSecrets(server, Secrets())
     agent.host = ClientHost(lambda: now)
