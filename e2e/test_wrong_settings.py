@@ -16,6 +16,7 @@ from e2e.support.other_deployment import GUARDS, OtherDeployment
 from e2e.support.waiting import eventually
 from kube_flask.base.settings import Settings
 from kube_flask.chaos.deadlines import DEADLINES
+from kube_flask.synth.settings import RELEASE
 
 pytestmark = [pytest.mark.full, pytest.mark.settings]
 
@@ -84,6 +85,26 @@ def test_the_policies_refuse_only_what_would_stop_a_serving_cluster(other: Other
     for ready in ((0, 1, 2), (0,), (2,), ()):
         set_ready(other, *ready)
         expect(other, "cannot shrink to one instance" if 2 in ready else None)
+
+
+def test_only_stopped_pods_of_a_release_before_the_previous_may_be_replaced(other: OtherDeployment) -> None:
+    def relabel(release: str) -> None:
+        """Apply the guarded objects with another version label, as the field manager that owns it."""
+        file = other.folder / other.out / "0002-postgres.k8s.yaml"
+        older = other.folder / "older.yaml"
+        older.write_text(file.read_text().replace(f"version: {RELEASE}", f"version: {release}"))
+        other("apply", "--server-side", f"--filename={older}")
+
+    other.apply(*BASE)
+    set_ready(other, 0, 1, 2)
+    relabel("0.15.0")
+    expect(other, "upgrade to 0.16.0 first")
+    relabel("0.16.0")
+    expect(other, None)
+    relabel("0.15.0")
+    expect(other, "upgrade to 0.16.0 first")
+    other("delete", "statefulset/postgres")
+    expect(other, None)
 
 
 def test_the_data_decides_about_the_version_and_the_site(other: OtherDeployment) -> None:

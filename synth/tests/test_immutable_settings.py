@@ -1,10 +1,14 @@
 """The admission policies are in place before the change that they deny. e2e/test_wrong_settings.py evaluates them."""
 
+import re
+
 import pytest
 
 from ha.node.data_annotations import DATA_SITE, DATA_VERSION
 from kube_flask.synth.constructs.admission.immutable_settings import DATA_ANNOTATIONS
+from kube_flask.synth.settings import RELEASE
 from kube_flask.synth.settings.load import load
+from kube_flask.synth.settings.releases import UP_TO_0_15, UP_TO_0_16
 from synth.tests.platform import Platform
 
 WRONG = (
@@ -27,11 +31,30 @@ def policies(platform):
 
 @pytest.mark.parametrize(
     "name",
-    ["postgres-nodes", "postgres-shrink", "tls-mode", "domain-and-site", "postgres-version", "new-site"],
+    ["postgres-shrink", "tls-mode", "domain-and-site", "postgres-version", "new-site"],
 )
 def test_the_default_manifests_guard_the_stateful_set_and_the_config_map(release, name):
     rules = release.one("ValidatingAdmissionPolicy", f"kube-flask-{name}")["spec"]["matchConstraints"]
     assert [rule["resources"] for rule in rules["resourceRules"]] == [["statefulsets"], ["configmaps"]]
+
+
+def test_the_policy_on_upgrades_overwrites_the_one_that_needs_the_label_resizable(release):
+    spec = release.one("ValidatingAdmissionPolicy", "kube-flask-postgres-nodes")["spec"]
+    guarded = [name for rule in spec["matchConstraints"]["resourceRules"] for name in rule["resourceNames"]]
+    assert guarded == ["postgres", "postgres-reader", "ha", "pgpool"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "skips"),
+    [
+        *((old, RELEASE, True) for old in ("", "0.9.1", "0.15.0")),
+        *((old, RELEASE, False) for old in ("0.16.0", RELEASE, "0.100.0", "1.0.0")),
+        *(("0.15.0", new, False) for new in ("0.15.0", "0.16.0")),
+        ("", "", False),
+    ],
+)
+def test_which_upgrades_skip_a_release(old, new, skips):
+    assert bool(re.search(UP_TO_0_15, old) and not re.search(UP_TO_0_16, new)) == skips
 
 
 def test_argo_cd_applies_the_config_map_first_and_asks_before_it_prunes_the_instances(release):

@@ -1,17 +1,38 @@
-"""Warns if `deploy` would replace the running PostgreSQL with an older minor version."""
+"""Compares what runs with what `deploy` would start: the release, and PostgreSQL's minor version."""
 
-from collections.abc import Collection, Sequence
+import re
+from collections.abc import Collection, Mapping, Sequence
 
 from kube_flask.base.kubectl import Kubectl
 from kube_flask.base.shell import Shell
 from kube_flask.base.versions import version_tuple
+from kube_flask.commands.deploy.objects import WORKLOADS, Key, Object
 from kube_flask.images import architecture, contents, package_cache
+from kube_flask.installation.diagnosis import Problem
 from kube_flask.synth.settings.images import GENERATED
+from kube_flask.synth.settings.releases import UP_TO_0_15
 
-__all__ = ["check", "compare"]
+__all__ = ["check", "compare", "skipped_release"]
 
 CONTAINER = "postgres"
 REMEDY = "run `kube-flask images --update`, and set the tags that it prints"
+COMPONENTS_WITH_AGENTS = ("postgres", "postgres-reader", "pgpool")
+
+
+def skipped_release(live: Mapping[Key, Object]) -> Problem | None:
+    """Refuse to start pods beside those of a release before 0.16.0. `live` has the installation's objects."""
+    for key, workload in live.items():
+        labels = workload["metadata"].get("labels", {})
+        if key.kind not in WORKLOADS or labels.get("app.kubernetes.io/name") not in COMPONENTS_WITH_AGENTS:
+            continue
+        release = labels.get("app.kubernetes.io/version", "")
+        has_pods = workload["spec"].get("replicas") or workload.get("status", {}).get("replicas")
+        if has_pods and re.fullmatch(UP_TO_0_15, release):
+            return Problem(
+                f"{key} runs release {release or '0.8.4 or earlier'}, and a rolling upgrade needs 0.16.0",
+                "upgrade to 0.16.0 first, or stop the old pods; see docs/how-to/upgrade.md#skip-releases",
+            )
+    return None
 
 
 def check(shell: Shell, kubectl: Kubectl, selector: str, image: str, *, restarts: bool, pull_for: str) -> str:

@@ -1,7 +1,6 @@
 """Admission policies that deny changes under which old and new pods could not work together.
 
-- Agents of releases up to 0.8 read the number of instances and of synchronous standbys only from ha.json, so that
-  number must not change in the same apply that upgrades them.
+- The agents can run only beside those of the previous release.
 - A cluster cannot shrink to one instance, which would have no quorum.
 - `kubectl scale` would change the pods without updating the quorum, the Secrets and the connection limits.
 - Pods can talk only to pods that use TLS and present a certificate of the same CA.
@@ -22,6 +21,7 @@ from constructs import Construct
 
 from kube_flask.synth.constructs.admission.policy import add_policy, rule
 from kube_flask.synth.settings import Settings
+from kube_flask.synth.settings.releases import UP_TO_0_15, UP_TO_0_16
 
 __all__ = [
     "DATA_ANNOTATIONS",
@@ -33,19 +33,14 @@ __all__ = [
 
 NODES_LABEL = "kube-flask/nodes"
 """The label with the number of voting instances, on each object whose update would change that number."""
-RESIZABLE = "kube-flask/resizable"
-"""A label on the same objects. It marks a release whose agents can change the number of instances."""
 NAME = "postgres-nodes"
-"""The policy's name. Releases up to 0.8 used it for a policy that denies all resizing, which this one overwrites."""
-OLD, NEW = "oldObject.metadata.labels", "object.metadata.labels"
+"""The name of the policy on upgrades.
+
+An apply must overwrite the policy of this name that releases up to 0.16 leave behind, which would deny all scaling.
+"""
+OLD = "oldObject.metadata.labels"
 HAD_LABEL = f"has({OLD}) && '{NODES_LABEL}' in {OLD}"
 """CEL: the old object has NODES_LABEL. An object that is only now being labelled has no number to preserve."""
-SAME_NUMBER = f"has({NEW}) && '{NODES_LABEL}' in {NEW} && {NEW}['{NODES_LABEL}'] == {OLD}['{NODES_LABEL}']"
-BOTH_RESIZABLE = f"has({NEW}) && '{RESIZABLE}' in {NEW} && '{RESIZABLE}' in {OLD}"
-RESIZE_MESSAGE = (
-    "'the number of PostgreSQL instances cannot change together with this upgrade: apply it with postgres.nodes ' + "
-    f"{OLD}['{NODES_LABEL}'] + ', wait for the rollout, and then change the number'"
-)
 SHRINKS = (
     f"{HAD_LABEL} && {OLD}['{NODES_LABEL}'] != '1' && "
     f"object.metadata.?labels[?'{NODES_LABEL}'].orValue('') == '1'"
@@ -92,7 +87,7 @@ def with_policy_metadata(
     metadata: k8s.ObjectMeta, settings: Settings, more: Mapping[str, str] | None = None
 ) -> k8s.ObjectMeta:
     """Return the metadata with the labels and annotations that these policies compare, and `more` annotations."""
-    labels = {**(metadata.labels or {}), NODES_LABEL: str(settings.postgres.nodes), RESIZABLE: "true"}
+    labels = {**(metadata.labels or {}), NODES_LABEL: str(settings.postgres.nodes)}
     annotations = {**(metadata.annotations or {}), TLS: f"require/{settings.tls_secret}"}
     annotations |= {DOMAIN: settings.cluster_domain, VERSION: str(settings.postgres.version), **(more or {})}
     if settings.site.name:
@@ -112,15 +107,7 @@ def storage_annotations(settings: Settings) -> dict[str, str]:
 
 def add_immutable_settings_policies(chart: Construct, settings: Settings) -> None:
     """Add the policies on the settings, and the one on `kubectl scale`."""
-    add_policy(
-        chart,
-        settings,
-        NAME,
-        objects=LABELLED,
-        rules=UPDATES,
-        expression=f"!({HAD_LABEL}) || ({SAME_NUMBER}) || ({BOTH_RESIZABLE})",
-        message=RESIZE_MESSAGE,
-    )
+    _deny_skipping_a_release(chart, settings)
     _deny_shrinking(chart, settings)
     _deny_renaming(chart, settings)
     _deny_older_version(chart, settings)
@@ -140,6 +127,33 @@ def add_immutable_settings_policies(chart: Construct, settings: Settings) -> Non
     _deny_kubectl_scale(chart, settings)
 
 
+def _deny_skipping_a_release(chart: Construct, settings: Settings) -> None:
+    """Stopped volumes of any release may be started. After a denial, this policy must still admit 0.16."""
+    old, new = (
+        f"{which}.metadata.?labels[?'app.kubernetes.io/version'].orValue('')"
+        for which in ("oldObject", "object")
+    )
+    stateful_sets = [settings.named("postgres"), settings.named("postgres-reader")]
+    add_policy(
+        chart,
+        settings,
+        NAME,
+        objects=k8s.LabelSelector(match_labels={"app.kubernetes.io/part-of": settings.part_of}),
+        rules=[
+            rule("apps", ["statefulsets"], "UPDATE", names=stateful_sets),
+            rule("", ["configmaps"], "UPDATE", names=[settings.named("ha")]),
+            rule("apps", ["deployments"], "UPDATE", names=[settings.named("pgpool")]),
+        ],
+        params="Pod",
+        only_if={"skips": f"{old}.matches('{UP_TO_0_15}') && !{new}.matches('{UP_TO_0_16}')"},
+        # A workload counts its own pods, because the same apply may already have started new instances.
+        expression="request.kind.kind == 'ConfigMap' ? params == null : "
+        "dyn(oldObject).?status.?replicas.orValue(0) == 0",
+        message="'pods of a release before 0.16.0 are running: upgrade to 0.16.0 first, or stop them; "
+        "see docs/how-to/upgrade.md#skip-releases'",
+    )
+
+
 def _deny_shrinking(chart: Construct, settings: Settings) -> None:
     """New instances are not ready until they vote, so a growth that has not happened can still be undone."""
     add_policy(
@@ -156,7 +170,7 @@ def _deny_shrinking(chart: Construct, settings: Settings) -> None:
 
 
 def _deny_renaming(chart: Construct, settings: Settings) -> None:
-    """An annotation may come and go: earlier releases have neither, and `site` may be added and removed."""
+    """An annotation may come and go: `site` may be added and removed, and a wrong domain corrected."""
     objects = f"configmap/{settings.named('ha')} statefulset/{settings.named('postgres')}"
     old_domain, old_site = (_annotation_of("oldObject", key) for key in (DOMAIN, SITE))
     add_policy(

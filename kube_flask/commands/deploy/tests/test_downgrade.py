@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from kube_flask.base.docker import PLATFORM
-from kube_flask.commands.deploy.downgrade import check, compare
+from kube_flask.commands.deploy.downgrade import check, compare, skipped_release
+from kube_flask.commands.deploy.objects import Key
 from kube_flask.images import contents
 from kube_flask.images.contents import parse
 
@@ -74,3 +75,30 @@ def test_the_image_is_pulled_for_its_architecture_and_only_if_pods_may_change(
     )
     line = check(on_arm, kubectl, "", "r/postgres:mine", restarts=restarts, pull_for=pull_for)
     assert (line.partition(":")[0], pulled) == (expected, ["linux/amd64"] * (expected == "warning"))
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "release", "wanted", "running", "is_refused"),
+    [
+        ("StatefulSet", "postgres", "0.15.0", 3, 3, True),
+        ("StatefulSet", "postgres", None, 3, 3, True),
+        ("Deployment", "pgpool", "0.9.1", 2, 2, True),
+        pytest.param("StatefulSet", "postgres", "0.15.0", 0, 1, True, id="still stopping"),
+        pytest.param("StatefulSet", "postgres", "0.15.0", 0, 0, False, id="stopped"),
+        ("StatefulSet", "postgres", "0.16.0", 3, 3, False),
+        ("StatefulSet", "postgres", "0.17.0", 3, 3, False),
+        ("Deployment", "todo", "0.15.0", 2, 2, False),
+        ("Service", "postgres", "0.15.0", 1, 1, False),
+    ],
+)
+def test_running_pods_of_a_release_before_the_previous_are_refused(
+    kind, name, release, wanted, running, is_refused
+):
+    labels = {"app.kubernetes.io/name": name} | ({"app.kubernetes.io/version": release} if release else {})
+    live = {"metadata": {"labels": labels}, "spec": {"replicas": wanted}, "status": {"replicas": running}}
+    found = skipped_release({Key(kind, name, "shop"): live})
+    assert (
+        (found and not found.is_note and "upgrade to 0.16.0 first" in found.remedy)
+        if is_refused
+        else not found
+    )
