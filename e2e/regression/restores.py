@@ -107,7 +107,7 @@ def restore_table(
         return f"differs in {servers.differences}", False
     if not (changed := differences(before, dump(live, NAME, "--schema-only"))):
         return EQUAL, True
-    lost = [what for what in manifest.left_out if not what.startswith(("the foreign key", "the effect of"))]
+    lost = [what.partition("\n")[0] for what in manifest.left_out]
     return f"without {lost}, the schema differs in {changed}", bool(lost)
 
 

@@ -6,6 +6,7 @@ This changes the scratch copy.
 from __future__ import annotations
 
 import json
+import logging
 import subprocess
 from collections.abc import Sequence
 from dataclasses import asdict, replace
@@ -21,6 +22,7 @@ from ha.backup.partial.trial_load import trial_load
 
 __all__ = ["export"]
 
+log = logging.getLogger("ha.restore")
 ACCESS = """
 SELECT format('GRANT %%s ON DATABASE %%I TO %%s%%s;', string_agg(privilege_type, ', ' ORDER BY privilege_type), datname,
     CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
@@ -53,17 +55,21 @@ LIST_S = 3600
 
 def export(sessions: Sessions, request: Request, out: IO[bytes]) -> None:
     """Write the manifest and the archive. Raises Refused, psycopg2.Error and OSError."""
+    log.info("reading the definitions")
     manifest = _describe(sessions, request)
     dsn = sessions.loader.dsn(request.database, **PARAMETERS)
     command = ["pg_dump", "--format=custom", "--compress=1", *dump_flags(request), f"--dbname={dsn}"]
     _admit(sessions)
+    log.info("checking that the definitions can be loaded")
     definitions = trial_load(sessions, request, manifest, command)
     with (
         sessions.admin(request.database) as inside,
         sessions.as_loader(request.database, manifest.search_path) as loader,
     ):
+        log.info("reading the rows for their checksums")
         rows = row_digests(inside, loader, request)
     _admit(sessions)
+    log.info("starting the dump")
     contents, left_out = select_contents(_list(command, sessions.environment))
     manifest = replace(
         manifest, contents=contents, definitions=definitions, rows=rows, left_out=manifest.left_out + left_out

@@ -106,12 +106,11 @@ WHERE deptype = 'n' AND refobjid >= 16384 AND refclassid <> 'pg_namespace'::regc
 AND (refclassid, refobjid) NOT IN (TABLE parts) ORDER BY 1, 2, 3
 """
 LEFT_OUT = """
-SELECT DISTINCT coalesce((SELECT pg_describe_object('pg_class'::regclass, ev_class, 0) FROM pg_rewrite r
-        WHERE (r.tableoid, r.oid) = (classid, objid) AND rulename = '_RETURN'),
-    pg_describe_object(classid, objid, objsubid)) || ', which depends on the table'
+SELECT DISTINCT pg_describe_object(classid, objid, objsubid) || ', which depends on the table'
 FROM parts JOIN pg_depend ON (refclassid, refobjid) = (catalog, id)
 WHERE deptype = 'n' AND (classid, objid) NOT IN (TABLE parts)
 AND NOT EXISTS (SELECT FROM pg_constraint c WHERE (c.tableoid, c.oid) = (classid, objid) AND contype = 'f')
+AND NOT EXISTS (SELECT FROM pg_rewrite r WHERE (r.tableoid, r.oid) = (classid, objid) AND rulename = '_RETURN')
 UNION SELECT 'the rows of the unlogged table ' || oid::regclass FROM pg_class
 WHERE oid = ANY (%(tree)s::oid[]) AND relkind = 'r' AND relpersistence = 'u'
 UNION SELECT DISTINCT 'the use of the tablespace ' || spcname
@@ -126,6 +125,28 @@ UNION SELECT format('that %%s only inherited its columns; after INHERIT, it keep
 FROM pg_inherits JOIN pg_class c ON c.oid = inhrelid
 WHERE inhrelid = ANY (%(tree)s::oid[]) AND inhparent <> ALL (%(tree)s::oid[]) AND NOT relispartition
 ORDER BY 1
+"""
+VIEWS = """
+, reads (reader, catalog, id) AS (
+    SELECT DISTINCT ev_class, refclassid, refobjid
+    FROM pg_rewrite r JOIN pg_depend ON (classid, objid) = (r.tableoid, r.oid)
+    WHERE rulename = '_RETURN' AND deptype = 'n' AND refobjid <> ev_class),
+views (id, depth) AS (
+    SELECT reader, 1 FROM reads JOIN parts USING (catalog, id)
+    UNION SELECT reader, depth + 1 FROM reads JOIN views USING (id)
+    WHERE catalog = 'pg_class'::regclass AND depth < 100)
+SELECT format(E'%%s, which depends on the table. This creates it again, without privileges:\\n'
+        'CREATE %%2$s %%3$s%%4$s AS\\n%%5$s%%6$s;\\nALTER %%2$s %%3$s OWNER TO %%7$I;',
+    pg_describe_object(c.tableoid, c.oid, 0), CASE relkind WHEN 'm' THEN 'MATERIALIZED VIEW' ELSE 'VIEW' END,
+    c.oid::regclass,
+    (SELECT ' WITH (' || string_agg(format('%%I = %%L', option_name, option_value), ', ') || ')'
+        FROM pg_options_to_table(reloptions)),
+    rtrim(pg_get_viewdef(c.oid), ';'), CASE relkind WHEN 'm' THEN ' WITH NO DATA' END, pg_get_userbyid(relowner))
+FROM (SELECT id, max(depth) AS depth FROM views GROUP BY id) found JOIN pg_class c ON c.oid = id ORDER BY depth, id
+"""
+"""The views that DROP TABLE ... CASCADE drops, each after those that it reads. Views can form a cycle.
+
+A materialized view stays empty, because filling it would run its query with the rights of whoever pastes this.
 """
 ENTER = """
 SELECT format('GRANT USAGE ON SCHEMA %%s TO %%I', relnamespace::regnamespace, %s) FROM pg_class WHERE oid = %s::regclass
@@ -155,7 +176,7 @@ def isolate_table(sessions: Sessions, inside: Session, request: Request) -> Mani
     keys, moves = inside.rows(FOREIGN_KEYS, values), inside.rows(MOVES, values)
     links = [*inside.column(PARENTS, values), *(f"{key};" for key, _ in keys)]
     rest = [*(comment for _, comment in keys if comment), *inside.column(PUBLICATIONS, values)]
-    left_out = [f"the foreign key in: {key}" for key, _ in keys] + inside.column(PARTS + LEFT_OUT, values)
+    left_out = inside.column(PARTS + LEFT_OUT, values) + inside.column(PARTS + VIEWS, values)
     inside.run("CREATE SCHEMA {}", request.new_name)
     for move, _ in moves:
         inside.rows(move)
@@ -163,8 +184,6 @@ def isolate_table(sessions: Sessions, inside: Session, request: Request) -> Mani
     path = read_search_path(inside, owner, [schema])
     lend_access(inside, request.role, owner, inside.rows(PARTS + NEEDS, values))
     actions = _cut_off(sessions, inside, request, values, path)
-    if actions:
-        left_out.append("the effect of triggers and rules, which are disabled until ALTER TABLE enables them")
     enable = [f"ALTER TABLE ONLY {names[table]} ENABLE {mode}{action};" for table, action, mode in actions]
     back = [*(undo for _, undo in moves), *enable, *links, *rest]
     caution = f"that SQL can run users' functions with your rights. Unless you trust them, log in as {owner} for it."

@@ -6,6 +6,7 @@ drops only that, so it cannot touch live data, and it also works on another prim
 
 from __future__ import annotations
 
+import logging
 import shutil
 import subprocess
 from contextlib import suppress
@@ -29,6 +30,7 @@ from ha.loader.session import Session, quoted
 
 __all__ = ["check_names", "check_space", "copy_exists", "discard", "load"]
 
+log = logging.getLogger("ha.restore")
 MB = 1 << 20
 USABLE = 0.7
 """The share of the free space that the copy may take. The rest is for its WAL and for the live data."""
@@ -94,8 +96,11 @@ def load(sessions: Sessions, request: Request, manifest: Manifest, archive: IO[b
             create_schema(sessions, request, manifest)
         else:
             create_database(sessions, database, manifest)
+        log.info("loading the definitions, the rows and any indexes")
         _run_pg_restore(sessions, database, manifest, archive)
+        log.info("comparing the copy with the backup")
         differences = _verify(sessions, request, manifest, database)
+        log.info("setting the owners and privileges")
         with sessions.admin(database) as inside:
             schema, wanted = request.new_name if request.table else "", from_json(manifest.ownership)
             apply_ownership(inside, wanted, roles, manifest.owner, schema)

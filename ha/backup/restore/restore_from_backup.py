@@ -387,6 +387,7 @@ class Restoring:
             remedy = "it is growing" if volume.request_free_space(int(SPARE * backup.size)) else "enlarge it"
             raise Unreachable(f"{backup.label} needs {needed} MB, and this volume has {free} MB: {remedy}")
         log.info("decision restore %s of %s", backup.label, stanza.lineage)
+        log.info("copying the backup's files (%d MB) from the repository", backup.size // MB)
         volume.incoming.mkdir(mode=0o700)
         command = self.tool.restore(stanza.lineage, backup.label, volume.incoming)
         # This pod may lack the backup's tablespace locations, or older data may still use them.

@@ -84,7 +84,8 @@ def test_a_table_comes_back_beside_the_live_one_with_its_owner_indexes_and_privi
     )
     assert sql(servers.live, "shop", facts) == [(3, True)]
     assert sql(servers.live, "shop", "SELECT FROM pg_constraint WHERE contype = 'f'") == [()]
-    assert "ALTER TABLE public.orders ADD CONSTRAINT orders_customer_fkey" in manifest.left_out[0]
+    assert "ALTER TABLE public.orders ADD CONSTRAINT orders_customer_fkey" in " ".join(manifest.put_back)
+    assert "orders_customer_fkey" not in " ".join(manifest.left_out)
     assert sql(servers.live, "shop", "SELECT obj_description('back'::regnamespace)") == [(RESTORED,)]
 
 

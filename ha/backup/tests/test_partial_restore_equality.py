@@ -130,10 +130,26 @@ def test_the_printed_sql_puts_a_database_back_as_it_was(servers):
 
 
 def test_what_a_table_leaves_behind_is_named(servers):
-    assert servers.restore("back", "t", "parts").left_out == [
-        "the rows of the unlogged table public.t_1",
-        "view public.v, which depends on the table",
-    ]
+    unlogged, view = servers.restore("back", "t", "parts").left_out
+    assert unlogged == "the rows of the unlogged table public.t_1"
+    assert view.startswith("view public.v, which depends on the table.")
+
+
+VIEWS = """
+CREATE TABLE t (a int); CREATE TABLE other (a int); CREATE VIEW unrelated AS TABLE other;
+CREATE VIEW upper AS SELECT 1 AS a; CREATE VIEW "Lower" WITH (security_barrier) AS SELECT a FROM t WHERE a % 2 = 0;
+CREATE OR REPLACE VIEW upper AS TABLE "Lower" UNION TABLE t; CREATE MATERIALIZED VIEW kept AS TABLE upper
+"""
+
+
+def test_the_printed_definitions_bring_the_dropped_views_back(servers):
+    servers.create("viewed", VIEWS)
+    before = dump(servers.live, "viewed", "--schema-only")
+    sql(servers.live, "viewed", "DROP TABLE t CASCADE")
+    manifest = servers.restore("back", "t", "viewed")
+    definitions = [what.partition("\n")[2] for what in manifest.left_out]
+    sql(servers.live, "viewed", " ".join([*manifest.put_back, *definitions]))
+    assert dump(servers.live, "viewed", "--schema-only") == before
 
 
 def test_what_cannot_be_loaded_is_refused_by_name(servers):

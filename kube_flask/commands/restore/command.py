@@ -94,8 +94,8 @@ def run(args: argparse.Namespace) -> int:
                 "lineage": args.lineage or "",
                 "allow_publication": args.allow_publication,
             }
-            installation = choice.choose(args, changes=True)
-            return PartialRestore(installation, request, console, logs / "restore.log").run()
+            invocation = choice.invocation(args, changes=True)
+            return PartialRestore(invocation, request, console, logs / "restore.log").run()
 
 
 def _task(args: argparse.Namespace) -> str:

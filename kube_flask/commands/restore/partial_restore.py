@@ -8,7 +8,6 @@ does not have, whatever the network policies, TLS mode and pg_hba rules are.
 import copy
 import json
 import secrets
-import shlex
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -22,7 +21,9 @@ from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.signals import interrupted_by_signals, signals_deferred, signals_ignored
 from kube_flask.base.steps import duration
 from kube_flask.base.waiting import attempts
-from kube_flask.installation.installation import Installation
+from kube_flask.installation.command_line import Invocation
+from kube_flask.installation.ha_command import running_pods
+from kube_flask.installation.plain_text import printable
 from kube_flask.installation.pod_program import PodProgram
 from kube_flask.installation.pod_requests import Pods
 
@@ -74,34 +75,36 @@ def scratch_job(cron_job: Mapping[str, Any], name: str) -> dict[str, Any]:
     }
 
 
-def next_steps(request: Mapping[str, str], result: Mapping[str, Any], exec_command: list[str]) -> list[str]:
+def next_steps(request: Mapping[str, str], result: Mapping[str, Any], psql: str) -> list[str]:
     """Return the lines that tell the user where the copy is, what it lacks and what to do with it."""
-    new, old = _quoted(request["new_name"]), _quoted(request["database"])
+    new = _quoted(request["new_name"])
     if tables := result["tables"]:
-        where, database = f"The table is now {tables[0]} in the database {old}", request["database"]
-        moves = " ".join(f"ALTER TABLE {table} SET SCHEMA {result['origin']};" for table in tables)
-        back, drop = f"{moves} DROP SCHEMA {new};", f"DROP SCHEMA {new} CASCADE;"
+        where = f"The table is now {tables[0]} in the database {_quoted(request['database'])}"
+        drop = f"DROP SCHEMA {new} CASCADE;"
+        cut_off = [
+            "Its foreign keys to and from other tables, and its triggers, take effect when you put it back."
+        ]
     else:
-        where, database = f"The database is now {new}", "postgres"
-        back, drop = f"ALTER DATABASE {new} RENAME TO {old};", f"DROP DATABASE {new};"
-    # Pods of an earlier release compare nothing, and send no statements.
-    back = " ".join(result.get("put_back", [back]))
+        where, drop, cut_off = f"The database is now {new}", f"DROP DATABASE {new};", []
     equal = "Its definitions, rows, owners and privileges equal the backup's"
     equal += ", except for what is not restored." if result["left_out"] else "."
     return [
         f"{where}, owned by {result['owner']}.",
-        *([equal] if result.get("differences") == [] else []),
-        *(f"Differs from the backup: {what}" for what in result.get("differences", ())),
+        *([] if result["differences"] else [equal]),
+        *cut_off,
+        *(f"Differs from the backup: {what}" for what in result["differences"]),
+        f"Next: {psql}",
+        "If the original is gone, put the copy in its place:",
+        *(f"  {statement}" for statement in result["put_back"]),
+        *([f"Caution: {result['caution']}"] if result["caution"] else []),
+        "Or delete the copy when you have what you need:",
+        f"  {drop}",
         *(f"Not restored: {what}" for what in result["left_out"]),
-        f"Next: {_psql(exec_command, database)}",
-        f"  if the original is gone, put the copy in its place: {back}",
-        f"  or delete the copy when you have what you need:     {drop}",
-        *([f"Caution: {result['caution']}"] if result.get("caution") else []),
     ]
 
 
-def finished_copy(request: Mapping[str, str], psql: str, *, is_certain: bool) -> list[str]:
-    """Return the lines about a copy whose load had finished, or may have, when the command lost its result."""
+def finished_copy(request: Mapping[str, str], psql: str) -> list[str]:
+    """Return the lines about a copy whose load had finished when the command lost its result."""
     new = _quoted(request["new_name"])
     what, drop = f"the database {new}", f"DROP DATABASE {new};"
     if request["table"]:
@@ -109,11 +112,8 @@ def finished_copy(request: Mapping[str, str], psql: str, *, is_certain: bool) ->
             f"the schema {new} in the database {_quoted(request['database'])}",
             f"DROP SCHEMA {new} CASCADE;",
         )
-    state = (
-        f"The load had finished, so {what} stays" if is_certain else f"If the load had finished, {what} stays"
-    )
     return [
-        f"{state}, with its rows. The result of its comparison with the backup is lost.",
+        f"The load had finished, so {what} stays, with its rows. The result of its comparison with the backup is lost.",
         f"Next: {psql}",
         f"  use the copy, or delete it before you run the command again: {drop}",
     ]
@@ -123,17 +123,14 @@ def _quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def _psql(exec_command: list[str], database: str) -> str:
-    return shlex.join([*exec_command, "env", f"PGDATABASE={database}", "psql", "--host=/run/postgresql"])
-
-
 class PartialRestore:
     """One run of the command. `request` has the fields of ha.backup.partial.request.Request, except `run`."""
 
     def __init__(
-        self, installation: Installation, request: Mapping[str, Any], console: Console, log: Path
+        self, invocation: Invocation, request: Mapping[str, Any], console: Console, log: Path
     ) -> None:
-        self._installation, self._console = installation, console
+        installation = invocation.installation
+        self._invocation, self._installation, self._console = invocation, installation, console
         self._request = {**request, "run": secrets.token_hex(4)}
         self._job = installation.named(f"restore-{self._request['run']}")
         self._shell = Shell(log)
@@ -175,18 +172,20 @@ class PartialRestore:
             if not (manifest := export.stdout.readline()):
                 export.result()
         with self._step(f"4/4 load the copy into {self._request['new_name']}"):
-            primary = self._primary()
-            result = self._load(primary, manifest, export)
+            result = self._load(self._primary(), manifest, export)
         notes = [f"Note: {line}" for line in export.fallbacks]
-        return [*notes, *next_steps(self._request, result, self._exec(primary))]
+        return [*notes, *next_steps(self._request, result, self._psql())]
 
-    def _exec(self, pod: str) -> list[str]:
-        return self._installation.kubectl(self._shell, log_output=False).command("exec", "-it", pod, "--")
+    def _psql(self) -> str:
+        """Return the command that opens psql where the user finishes the restore."""
+        return self._invocation.command(
+            "psql", *(["--database", self._request["database"]] if self._request["table"] else [])
+        )
 
     def _load(self, primary: str, manifest: bytes, export: PodProgram) -> Any:
         self._is_loading = True
         load, sent, chunk = self._start(primary, "load"), 0, manifest
-        self._progress = lambda: f"{sent / MB:,.0f} MB sent{'' if chunk else ', building indexes'}"
+        self._progress = lambda: f"{load.last_line or 'preparing the load'} ({sent / MB:,.1f} MB sent)"
         # If the load stops reading, its own error says why.
         with suppress(BrokenPipeError):
             while chunk:
@@ -218,20 +217,18 @@ class PartialRestore:
 
     def _primary(self) -> str:
         why = "no PostgreSQL pod is running"
-        for pod in self._pods.active(("postgres",)):
+        for pod in running_pods(self._invocation, ["postgres"]):
             try:
                 return self._start(pod["metadata"]["name"], "primary", timeout_s=SHORT_S).result()
             except StepFailed as failure:
                 why = str(failure)
-        if f"No module named {HELPER}" in why:
-            raise StepFailed("the pods run an older release", "upgrade kube-flask first")
         raise StepFailed(why)
 
     def _start_pod(self) -> str:
         name = self._installation.named(TEMPLATE)
         if (cron_job := self._pods.get("cronjob", name)) is None:
             raise StepFailed(
-                f"the CronJob {name}, whose pod template is needed, is missing", "apply dist/ again"
+                f"the CronJob {name}, whose pod template is needed, is missing", "kube-flask deploy"
             )
         self._has_job, self._lifetime_s = True, lifetime_s(cron_job)
         self._pods.kubectl("create", "--filename=-", payload=scratch_job(cron_job, self._job))
@@ -271,20 +268,17 @@ class PartialRestore:
         self._say("ending the load")
         for _ in attempts(SHORT_S, POLL_S):
             try:
-                primary = self._primary()
-                answer = self._start(primary, "discard", timeout_s=SHORT_S).result()
+                answer = self._start(self._primary(), "discard", timeout_s=SHORT_S).result()
             except StepFailed as failure:
                 why = str(failure)
             else:
-                self._report_copy(primary, answer)
+                self._report_copy(answer)
                 return ""
         return why
 
-    def _report_copy(self, primary: str, answer: str) -> None:
-        # Pods of an earlier release do not say whether the copy exists.
-        self._may_have_copy = not answer or json.loads(answer)["exists"]
-        psql = _psql(self._exec(primary), self._request["database"] if self._request["table"] else "postgres")
-        lines = finished_copy(self._request, psql, is_certain=bool(answer))
+    def _report_copy(self, answer: str) -> None:
+        self._may_have_copy = json.loads(answer)["exists"]
+        lines = finished_copy(self._request, self._psql())
         self._say("\n".join(lines) if self._may_have_copy else "Nothing of the copy is left.")
 
     @contextmanager
@@ -304,7 +298,7 @@ class PartialRestore:
             done.set()
 
     def _say(self, text: str) -> None:
-        self._console.print(text, markup=False, emoji=False, soft_wrap=True)
+        self._console.print(printable(text), markup=False, emoji=False, soft_wrap=True)
 
 
 def why_pending(status: Mapping[str, Any]) -> str:

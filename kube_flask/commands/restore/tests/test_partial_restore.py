@@ -8,10 +8,11 @@ from signal import SIGINT, SIGTERM, raise_signal
 import pytest
 from rich.console import Console
 
-from kube_flask.base.shell import StepFailed
+from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.commands.restore.partial_restore import PartialRestore, next_steps, scratch_job
 from kube_flask.commands.restore.restore_names import names
 from kube_flask.commands.restore.restore_test import job_from
+from kube_flask.installation.command_line import Invocation
 from kube_flask.installation.installation import Installation
 
 pytestmark = pytest.mark.usefixtures("default_signals")
@@ -20,7 +21,9 @@ NOW = datetime(2026, 12, 20, 14, 2, 59, tzinfo=UTC)
 KUBECTL = r"""
 cd "$(dirname "$0")"; echo "$*" >> calls
 case "$*" in
-*"get pods"*) echo '{"items": [{"metadata": {"name": "pod"}, "status": {"phase": "Running"}}]}';;
+*"get pods"*) echo '{"items": [{"metadata": {"name": "pod", "labels": {"app.kubernetes.io/name": "postgres"}},
+  "spec": {"containers": [{"name": "postgres"}]},
+  "status": {"phase": "Running", "containerStatuses": [{"name": "postgres", "state": {"running": {}}}]}}]}';;
 *"get cronjob a-restore-test"*)
   echo '{"spec": {"jobTemplate": {"spec": {"template": {"metadata": {"labels": {}},
     "spec": {"containers": [{"name": "shipper"}, {"name": "restore-test"}]}}}}}}';;
@@ -30,7 +33,8 @@ case "$*" in
 *"_restore plan "*) for last; do :; done; echo "{\"request\": $last, \"target\": \"noon\"}";;
 *"_restore export "*) echo "falling back to the backup F, because of I" >&2; echo manifest; head -c 300000 /dev/zero;;
 *"_restore load "*) wc -c > loaded
-  echo '{"owner": "shop", "tables": ["b.orders"], "origin": "public", "left_out": []}';;
+  echo '{"owner": "shop", "tables": ["b.orders"], "left_out": [], "differences": [], "caution": "",
+    "put_back": ["ALTER TABLE b.orders SET SCHEMA public;"]}';;
 esac
 """
 
@@ -62,7 +66,12 @@ def restore(tmp_path):
     (tmp_path / "kubectl").write_text(KUBECTL)
     installation = Installation(("sh", str(tmp_path / "kubectl")), "shops", "kind", "a")
     request = names("shop.orders", None, "b", NOW)
-    return PartialRestore(installation, request, Console(file=io.StringIO()), tmp_path / "log")
+    return PartialRestore(
+        Invocation(installation, Shell(tmp_path / "log")),
+        request,
+        Console(file=io.StringIO()),
+        tmp_path / "log",
+    )
 
 
 def test_the_dump_reaches_the_primary_and_the_job_is_deleted(restore, tmp_path):
@@ -91,19 +100,11 @@ def test_a_failure_or_an_interrupt_cleans_up(restore, tmp_path, monkeypatch, ste
     assert ("delete job" in calls, "_restore discard" in calls) == (deletes, discards)
 
 
-@pytest.mark.parametrize(
-    ("answer", "says"),
-    [
-        ('{"exists": true}', "The load had finished, so the schema"),
-        ("", "If the load had finished, the schema"),
-    ],
-    ids=["finished", "an older pod"],
-)
-def test_a_late_interrupt_names_the_copy_that_stays(restore, monkeypatch, answer, says):
-    for name, value in {"FAILS": "load", "SIGNAL": "TERM", "DISCARDED": answer}.items():
+def test_a_late_interrupt_names_the_copy_that_stays(restore, monkeypatch):
+    for name, value in {"FAILS": "load", "SIGNAL": "TERM", "DISCARDED": '{"exists": true}'}.items():
         monkeypatch.setenv(name, value)
     assert restore.run() == 130
-    assert says in restore._console.file.getvalue()
+    assert "The load had finished, so the schema" in restore._console.file.getvalue()
     assert 'DROP SCHEMA "b" CASCADE;' in restore._console.file.getvalue()
 
 
@@ -136,11 +137,10 @@ def test_a_signal_during_the_start_of_a_step_leaves_no_process(restore, monkeypa
 def test_the_verdict_and_the_sql_come_from_the_pod(differences, says):
     result = {"owner": "shop", "tables": ["b.t"], "origin": "public", "left_out": [], "caution": "mind"}
     result |= {"put_back": ["BEGIN;", "COMMIT;"], "differences": differences}
-    lines = next_steps({"new_name": "b", "database": "shop"}, result, ["kubectl"])
-    assert lines[1].endswith(says)
-    assert lines[2].startswith("Next: ")
-    assert lines[3].endswith("place: BEGIN; COMMIT;")
-    assert lines[-1] == "Caution: mind"
+    lines = next_steps({"new_name": "b", "database": "shop"}, result, "psql")
+    assert any(line.endswith(says) for line in lines[1:3])
+    assert lines[3:5] == ["Next: psql", "If the original is gone, put the copy in its place:"]
+    assert lines[5:8] == ["  BEGIN;", "  COMMIT;", "Caution: mind"]
 
 
 @pytest.mark.parametrize("job_of", [scratch_job, job_from])
