@@ -27,7 +27,7 @@ def test_each_node_local_pooler_can_hold_all_clients(sets, pods):
     settings = load(sets=[LOCAL, *sets], say=said.append)
     assert (settings.pgpool.replicas, settings.num_init_children) == (pods, Settings().num_init_children)
     assert settings.max_connections > (pods + 1) * settings.num_init_children
-    assert any("needs Kubernetes 1.34" in line for line in said)
+    assert not any("Kubernetes" in line for line in said), "only deploy knows the version"
 
 
 @pytest.mark.parametrize(
