@@ -80,7 +80,7 @@ def test_rotate_writes_every_key_of_a_roles_secret():
 
 
 def test_rotate_writes_the_extra_keys_and_refuses_a_password_from_another_secret(docs):
-    roles = json.loads(data(docs, "ha")["databases.json"])["roles"]
+    roles = roles_with_all_keys(json.loads(data(docs, "ha")["databases.json"]))
     assert [login.keys["username"] for login in login_pair(roles, "blog")] == ["blog", "blog_2"]
     with pytest.raises(StepFailed, match="takes its password from the Secret old"):
         login_pair(roles, "shop")
