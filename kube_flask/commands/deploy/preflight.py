@@ -10,6 +10,7 @@ from typing import Any
 from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.commands.deploy import (
     deleted_secrets,
+    downgrade,
     immutable,
     objects,
     ownership,
@@ -111,6 +112,7 @@ def problems(facts: Facts, settings: Settings, wanted: Sequence[Object], kubectl
         _rights(facts, applied),
         _taken(foreign, settings),
         _of_helm(ownership.helm_release(own)),
+        downgrade.skipped_release(own),
         *immutable.problems(applied, own),
         *map(deleted_secrets.problem, facts.deleted),
         passphrase.changed(settings, facts.previous_passphrase) if facts.is_passphrase_changed else None,
