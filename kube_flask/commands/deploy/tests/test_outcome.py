@@ -6,7 +6,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from ha.conftest import new_database  # noqa: F401
 from ha.databases.platform_tables import ARCHIVE
 from ha.tests.certificates import turn_on_tls
 from ha.tests.local_postgres import local_postgres
@@ -42,7 +41,7 @@ def test_a_name_counts_once_every_port_serves_it():
 
 
 @pytest.fixture(scope="module")
-def server(new_database):  # noqa: F811
+def server(new_database):
     with local_postgres(new_database) as running:
         yield running
 
