@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 __all__ = [
     "CLOSED",
     "FORWARDED",
+    "HEADER",
     "STARTUP_S",
     "Destination",
     "Relay",

@@ -16,7 +16,8 @@ from dataclasses import dataclass
 from functools import cache
 
 from ha.databases.scram import SSL_REQUEST
-from ha.pgpool.move_relay import CLOSED, STARTUP_S, Destination, Relay, Stream, listen, open_stream, pipe
+from ha.pgpool.move_relay import CLOSED, STARTUP_S, Destination, Relay, Stream, listen, open_stream
+from ha.pgpool.move_session import carry
 
 __all__ = ["SOCKET_FOLDER", "Source"]
 
@@ -72,7 +73,7 @@ class Tunnel:
                 self._open.add(writer)
                 cleanup.callback(self._open.remove, writer)
                 server = await self._connect(cleanup)
-            await pipe((reader, writer), server)
+            await carry((reader, writer), server)
 
     async def _connect(self, cleanup: ExitStack) -> Stream:
         source = self._source

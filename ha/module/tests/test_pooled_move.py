@@ -1,0 +1,225 @@
+"""Until a move has switched, port 6432 leads to a source without the module, and still loses and leaks no state."""
+
+import ctypes
+import io
+import threading
+from contextlib import closing
+from dataclasses import replace
+
+import psycopg2
+import psycopg2._psycopg
+import pytest
+
+from ha.module.tests.pooled import create_shop, execute, libpq, parse, pipeline, ports_of, value
+from ha.pgpool.move_relay import Destination
+from ha.pgpool.move_route import RelayProcess, next_redirects
+from ha.pgpool.move_tunnel import Source
+from ha.tests.local_postgres import free_port, rows
+from ha.tests.waiting import until
+
+pytestmark = pytest.mark.full
+HERE, NAMES_THE_PORT = "127.0.0.1", "use port 5432"
+FUNCTIONS = """
+SET ROLE shop;
+CREATE FUNCTION enter(id text) RETURNS text LANGUAGE sql AS $$SELECT set_config('hidden.tenant', id, false)$$;
+CREATE FUNCTION take() RETURNS bool LANGUAGE sql AS 'SELECT pg_try_advisory_lock(1)'
+"""
+
+
+@pytest.fixture(scope="module")
+def source(servers):
+    with servers.primary(with_module=False) as server:
+        create_shop(server)
+        server.query(FUNCTIONS, "shop")
+        yield server
+
+
+@pytest.fixture(scope="module")
+def tunnel(source):
+    port = free_port()
+    relay = RelayProcess(port)
+    relay.lead_to(Destination(), Source(HERE, source.port, "disable"))
+    try:
+        with open("/proc/net/unix") as sockets:
+            until(lambda: (sockets.seek(0), f"source/.s.PGSQL.{port}" in sockets.read())[1], 30)
+        yield port
+    finally:
+        relay.stop()
+
+
+def follow(ports, route):
+    ports.pooler.redirects = next_redirects(ports.pooler.redirects, route, {"shop": "secret"})
+    ports.pooler.set_upstream(HERE, [])
+
+
+@pytest.fixture
+def ports(shop, source, tunnel, monkeypatch):
+    """Yield a PgBouncer whose clients share one connection to the source."""
+    monkeypatch.setattr("ha.pgpool.move_route.RELAY_PORT", tunnel)
+    monkeypatch.setattr("ha.pgpool.pgbouncer_limits.Limiter.pool_size", 1)
+    with ports_of(shop, move={}) as found:
+        follow(found, {"databases": {"shop": "shop"}, "roles": ["shop"]})
+        yield replace(found, server=source)
+
+
+def shown(session, name):
+    # The name is in no statement, from which the tunnel could learn it.
+    return value(session, f"SELECT coalesce(current_setting(reverse('{name[::-1]}'), true), '')")
+
+
+@pytest.mark.parametrize(
+    ("statement", "name"),
+    [
+        ('SET search_path = "Acme", public', "search_path"),
+        ("BEGIN; SET statement_timeout = '5min'; COMMIT", "statement_timeout"),
+        ("SET ROLE report", "role"),
+        ("SET TimeZone = 'Asia/Tokyo'", "timezone"),
+        ("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY", "default_transaction_read_only"),
+        ("SET default_transaction_isolation = serializable", "default_transaction_isolation"),
+        (f"SET app.tenant = 'Żółw''s;=%41{'x' * 500}'", "app.tenant"),
+        ("SELECT set_config('App.User', '7', false)", "app.user"),
+        ("SELECT enter('7')", "hidden.tenant"),
+    ],
+    ids=lambda text: text[:30],
+)
+def test_a_setting_stays_with_its_client_also_after_the_switch(ports, shop, statement, name):
+    mine, other, plain = ports.pooled(application_name="Mine"), ports.pooled(), ports.direct()
+    before = shown(plain, name)
+    for session in (mine, plain):
+        rows(session, statement)
+    expected = [shown(plain, name), before, "Mine"]
+    assert expected[0] != before
+
+    def seen():
+        return [shown(mine, name), shown(other, name), shown(mine, "application_name")]
+
+    assert seen() == seen() == expected
+    ports.replace_connections()
+    assert seen() == expected
+    ports.pooler.pause(1)
+    until(lambda: not ports.pooler.busy())
+    follow(ports, {})
+    ports.pooler.resume()
+    assert value(mine, "SELECT inet_server_port()") == shop.port
+    assert seen() == seen() == expected
+
+
+def test_a_setting_whose_name_is_a_parameter_stays(ports):
+    mine, other = ports.pooled(), ports.pooled()
+    parse(mine, "set", "SELECT set_config($1, $2, false)")
+    execute(mine, "set", "bound.name", "7")
+    assert (shown(other, "bound.name"), shown(mine, "bound.name")) == ("", "7")
+
+
+@pytest.mark.parametrize("undo", ["RESET search_path", "DISCARD ALL"])
+def test_a_setting_can_be_undone(ports, undo):
+    mine = ports.pooled(client_encoding="LATIN1")
+    rows(mine, "SET search_path = acme")
+    assert value(mine, "TABLE who") == "acme"
+    rows(mine, undo)
+    for statement in ("BEGIN", "SET search_path = acme", "ROLLBACK"):
+        rows(mine, statement)
+    assert value(mine, "TABLE who") == "public"
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT pg_advisory_lock(1)",
+        "SELECT take()",
+        "BEGIN; SELECT take(); ROLLBACK",
+        "LISTEN news",
+        "CREATE TEMP TABLE orders (n int)",
+        "PREPARE mine AS SELECT 1",
+        "DECLARE mine CURSOR WITH HOLD FOR SELECT 1",
+        "SET temp_buffers = 200",
+        f"SET app.long = '{'x' * 6000}'",
+        "SELECT setseed(0.5)",
+    ],
+    ids=lambda text: text[:30],
+)
+def test_state_that_cannot_stay_is_refused(ports, statement):
+    mine, other = ports.pooled(), ports.pooled()
+    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+        rows(mine, statement)
+    assert value(other, "TABLE who") == "public"
+    until(lambda: not ports.server.query("SELECT FROM pg_locks WHERE locktype = 'advisory'"))
+
+
+def test_the_extended_protocol_is_refused_too(ports):
+    mine = ports.pooled()
+    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+        parse(mine, "seed", "SELECT setseed($1)")
+    parse(mine, "lock", "SELECT pg_try_advisory_lock($1)")
+    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+        execute(mine, "lock", "1")
+
+
+def test_the_use_of_a_dropped_value_names_the_port(ports):
+    mine = ports.pooled()
+    rows(mine, "INSERT INTO orders DEFAULT VALUES")
+    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+        rows(mine, "SELECT lastval()")
+    parse(mine, "", "SELECT 1")
+    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+        execute(mine, "")
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT pg_advisory_xact_lock(1)",
+        "SELECT take(), pg_advisory_unlock(1)",
+        "CREATE TEMP TABLE mine (n int) ON COMMIT DROP",
+        "PREPARE mine AS SELECT 1; DEALLOCATE mine",
+        "DEALLOCATE pdo_stmt_00000001",
+        "NOTIFY news",
+        r"SELECT E'\' setseed(1)', 'LISTEN; SET a.b = 1' -- setseed(1)",
+        f"SELECT '{'x' * 3_000_000}', generate_series(1, 3)",
+        "SELECT generate_series(1, 100000)",
+    ],
+    ids=lambda text: text[:30],
+)
+def test_what_ends_with_its_transaction_works(ports, statement):
+    mine = ports.pooled()
+    rows(mine, "BEGIN")
+    number = value(mine, "INSERT INTO orders DEFAULT VALUES RETURNING n")
+    rows(mine, statement)
+    rows(mine, "COMMIT")
+    assert value(mine, f"SELECT count(*) FROM orders WHERE n = {number}") == 1
+
+
+def test_a_pipeline_keeps_its_settings(ports):
+    mine = ports.pooled()
+    pipeline(mine, "SET search_path = acme", "SET work_mem = '5MB'")
+    ctypes.CDLL(psycopg2._psycopg.__file__).PQexitPipelineMode(ctypes.c_void_p(mine.pgconn_ptr))
+    assert (value(mine, "TABLE who"), shown(mine, "work_mem")) == ("acme", "5MB")
+
+
+def test_copy_works_also_after_a_failed_one(ports):
+    mine, copy = ports.pooled(), "COPY public.orders FROM STDIN"
+    rows(mine, "TRUNCATE orders; SET search_path = acme")
+    with closing(mine.cursor()) as cursor:
+        with pytest.raises(psycopg2.DataError):
+            cursor.copy_expert(copy, io.StringIO("no number\n" + "1\n" * 500_000))
+        cursor.copy_expert(copy, io.StringIO("1\n" * 50_000))
+    library, connection = ctypes.CDLL(psycopg2._psycopg.__file__), ctypes.c_void_p(mine.pgconn_ptr)
+    libpq(mine, "PQexecParams", copy.encode(), 0, None, None, None, None, 0)
+    library.PQputCopyData(connection, b"2\n", 2)
+    library.PQputCopyEnd(connection, None)
+    libpq(mine, "PQgetResult")
+    libpq(mine, "PQgetResult")
+    assert rows(mine, "SELECT count(*), min(text) FROM public.orders, who") == [(50_001, "acme")]
+
+
+def test_a_cancel_request_reaches_the_source(ports):
+    mine = ports.pooled()
+
+    def cancel():
+        until(lambda: ports.server.query("SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
+        mine.cancel()
+
+    threading.Thread(target=cancel).start()
+    with pytest.raises(psycopg2.errors.QueryCanceled):
+        rows(mine, "SELECT pg_sleep(20)")
+    assert value(mine, "SELECT 1") == 1
