@@ -47,6 +47,7 @@ bool is_being_analyzed_again(const char *query);
 void drop_statements(void);
 
 /* pooled_shared_statements.c */
+void start_shared_statements(void);
 void note_shared_statement(CachedPlanSource *statement);
 void check_bound_statement(void);
 

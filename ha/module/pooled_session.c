@@ -327,9 +327,14 @@ note_function(ObjectAccessType access, Oid catalog, Oid object, int column, void
 static void
 start_pooled_session(const char *login_options)
 {
+	/* PgBouncer's auth_query omits superusers, but the roles of a move are in its auth_file. */
+	if (superuser_arg(GetAuthenticatedUserId()))
+		ereport(FATAL, errcode(ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION),
+				errmsg("role \"%s\" is a superuser, and no superuser can log in through a pooler", MyProcPort->user_name));
 	is_pooled = true;
 	start_settings(login_options);
 	start_statements();
+	start_shared_statements();
 	start_plpgsql();
 	start_random();
 	next_access_hook = object_access_hook;

@@ -18,7 +18,7 @@
 #include "parser/parse_param.h"
 #include "parser/parser.h"
 #include "tcop/tcopprot.h"
-#include "utils/snapmgr.h"
+#include "utils/memutils.h"
 
 /* A driver's named statement whose text depends on client_encoding or standard_conforming_strings. */
 typedef struct
@@ -43,6 +43,12 @@ typedef struct
 static dlist_head with_spelling = DLIST_STATIC_INIT(with_spelling);
 /* Whether those statements were parsed with different settings. */
 static bool are_spellings_mixed;
+
+/* The types that the current Parse message declares, if its text is converted. */
+static Oid *copied_types;
+static Size copied_bytes;
+static const MemoryContextMethods *usual_methods;
+static GucStringAssignHook next_encoding_hook;
 
 [[noreturn]] static void
 refuse_shared(const char *what)
@@ -169,44 +175,70 @@ check_types(ParseState *state, void *argument)
 	setup_parse_fixed_parameters(state, statement->param_types, statement->num_params);
 }
 
-/* Take those types for declared that PostgreSQL would not have chosen, or all if it needs any. */
-static void
-guess_declared_types(const CachedPlanSource *statement, Oid *declared)
+static bool
+is_converted(void)
 {
-	MemoryContext context = CurrentMemoryContext;
-	ResourceOwner owner = CurrentResourceOwner;
+	int client = pg_get_client_encoding(), server = GetDatabaseEncoding();
 
-	BeginInternalSubTransaction(nullptr);
-	PushActiveSnapshot(GetTransactionSnapshot());
-	PG_TRY();
-	{
-		Oid *types = chosen_types(statement, declared);
+	return client != server && client != PG_SQL_ASCII && server != PG_SQL_ASCII;
+}
 
-		for (int number = 0; number < statement->num_params; number++)
-			declared[number] = types[number] == statement->param_types[number] ? 0 : statement->param_types[number];
-	}
-	PG_CATCH();
+/*
+ * If the text of a Parse message is converted, no pointer leads back to the message, and no hook runs before PostgreSQL
+ * overwrites the declared types. But it allocates in MessageContext: first the text, then the array of these types, and
+ * next for the parser, when debug_query_string is set.
+ */
+static void *
+allocate_for_message(MemoryContext context, Size size, int flags)
+{
+	static void *last, *before_last;
+	static Size last_size;
+	void *chunk = usual_methods->alloc(context, size, flags);
+
+	if (!debug_query_string)
 	{
-		if (geterrcode() == ERRCODE_QUERY_CANCELED)
-			QueryCancelPending = InterruptPending = true;
-		MemoryContextSwitchTo(context);
-		FlushErrorState();
-		memcpy(declared, statement->param_types, statement->num_params * sizeof(Oid));
+		before_last = last;
+		last = chunk;
+		last_size = size;
+		copied_bytes = 0;
 	}
-	PG_END_TRY();
-	RollbackAndReleaseCurrentSubTransaction();
-	MemoryContextSwitchTo(context);
-	CurrentResourceOwner = owner;
+	else if (before_last == debug_query_string)
+	{
+		copied_types = memcpy(usual_methods->alloc(context, last_size, 0), last, last_size);
+		copied_bytes = last_size;
+		before_last = last = nullptr;
+	}
+	return chunk;
+}
+
+/* Connections that never convert do not pay for the detour. */
+static void
+watch_messages_if_converted(void)
+{
+	static MemoryContextMethods methods;
+
+	if (usual_methods || !is_converted())
+		return;
+	usual_methods = MessageContext->methods;
+	methods = *usual_methods;
+	methods.alloc = allocate_for_message;
+	MessageContext->methods = &methods;
+}
+
+static void
+assign_client_encoding(const char *value, void *extra)
+{
+	next_encoding_hook(value, extra);
+	watch_messages_if_converted();
 }
 
 static void
 note_types(CachedPlanSource *statement)
 {
 	Oid *declared = MemoryContextAllocZero(statement->context, statement->num_params * sizeof(Oid));
-	int client = pg_get_client_encoding(), server = GetDatabaseEncoding();
 
 	/* PostgreSQL has overwritten the declared types. They follow the text in the message, unless that text is a converted copy. */
-	if (client == server || client == PG_SQL_ASCII || server == PG_SQL_ASCII)
+	if (!is_converted())
 	{
 		StringInfoData rest = {.data = strchr((char *) debug_query_string, '\0') + 1, .len = INT_MAX};
 		int count = pq_getmsgint(&rest, sizeof(int16));
@@ -214,8 +246,8 @@ note_types(CachedPlanSource *statement)
 		for (int number = 0; number < count; number++)
 			declared[number] = pq_getmsgint(&rest, sizeof(Oid));
 	}
-	else
-		guess_declared_types(statement, declared);
+	else if (copied_bytes)
+		memcpy(declared, copied_types, Min(copied_bytes, statement->num_params * sizeof(Oid)));
 	if (memcmp(declared, statement->param_types, statement->num_params * sizeof(Oid)) == 0)
 		return;
 
@@ -235,4 +267,11 @@ note_shared_statement(CachedPlanSource *statement)
 		note_spelling(statement);
 	if (statement->num_params > 0 && stmt_requires_parse_analysis(statement->raw_parse_tree))
 		note_types(statement);
+}
+
+void
+start_shared_statements(void)
+{
+	next_encoding_hook = replace_assign_hook("client_encoding", assign_client_encoding);
+	watch_messages_if_converted();
 }

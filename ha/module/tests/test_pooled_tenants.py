@@ -47,6 +47,28 @@ def test_a_parameter_is_not_rounded_to_another_tenants_type(ports, encoding):
         assert execute(first, "insert", EXACT) == "1.2345679"
 
 
+@pytest.mark.parametrize("encoding", ["UTF8", "LATIN1"])
+@pytest.mark.parametrize("padding", [0, 2000, 20000])
+def test_a_parameter_is_not_rounded_beside_one_whose_type_must_be_declared(ports, encoding, padding):
+    first, second = tenant(ports, "reals"), tenant(ports, "numerics")
+    statement = f"INSERT INTO prices VALUES ($2) RETURNING concat(price, $1) {' ' * padding}".encode()
+    for client in (first, second):
+        rows(client, f"SET client_encoding = {encoding}")
+        libpq(client, "PQprepare", b"insert", statement, 1, (ctypes.c_uint * 1)(NUMERIC))
+    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
+        execute(second, "insert", "0", EXACT)
+    assert execute(first, "insert", "0", EXACT) == "1.23456790"
+
+
+@pytest.mark.parametrize("encoding", ["UTF8", "LATIN1"])
+def test_a_declared_type_works_although_postgresql_would_choose_it_for_the_first_tenant(ports, encoding):
+    clients = [tenant(ports, schema) for schema in ("numerics", "reals")]
+    for client in clients:
+        rows(client, f"SET client_encoding = {encoding}")
+        libpq(client, "PQprepare", b"insert", INSERT.encode(), 1, (ctypes.c_uint * 1)(NUMERIC))
+    assert [execute(client, "insert", EXACT) for client in clients] == [EXACT, "1.2345679"]
+
+
 def test_a_parameter_is_not_rounded_to_the_type_of_another_clients_temporary_table(ports):
     first, second = ports.pooled(), ports.pooled()
     insert = INSERT.replace("prices", "mine")

@@ -187,6 +187,23 @@ def test_a_lockout_stops_a_moved_role_whose_password_is_in_pgbouncers_file(one, 
     check_lockout(one, *LOCKOUTS[name])
 
 
+def test_a_moved_role_is_refused_while_it_is_a_superuser(one):
+    one.pooler.redirects = Redirects({one.name: None}, {one.name: "secret"})
+    one.pooler.set_upstream(HERE, [])
+    one.settle()
+    assert one.admitting() == one.routes.keys()
+    one.change(ROLE + "SUPERUSER")
+    assert one.within(WITHIN_S, lambda: one.admitting() == {"direct"})
+    one.change(ROLE + "NOSUPERUSER")
+    until(lambda: one.admitting() == one.routes.keys(), WITHIN_S)
+
+
+def test_a_member_of_a_superuser_role_is_admitted(one):
+    one.change("ALTER ROLE {0}_group SUPERUSER")
+    one.settle()
+    assert one.admitting() == one.routes.keys()
+
+
 @pytest.mark.parametrize("name", OF_THE_ROLE)
 def test_open_sessions_go_on(one, name):
     one.settle()
