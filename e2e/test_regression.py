@@ -3,7 +3,7 @@
 import secrets
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -12,13 +12,15 @@ import pytest
 from e2e.conftest import Measured
 from e2e.regression.notices import only_moves_notices
 from e2e.regression.session_state import session_state_used
-from e2e.regression.suites import ADMIT_SUPERUSERS, ISOLATION, REGRESSION, Runner, Suite, runner
+from e2e.regression.suites import ISOLATION, REGRESSION, Runner, Suite, runner
 from e2e.support.kubectl import Kubectl
 from e2e.support.platform import primary, psql
 from e2e.support.waiting import eventually
 from kube_flask.base import docker
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell
+from kube_flask.chaos.mutants.deploy import Platform
+from kube_flask.chaos.mutants.table import MUTANTS
 from kube_flask.chaos.targets.kind import KindTarget
 
 IMAGE = "kube-flask/regression"
@@ -56,7 +58,17 @@ def archive(target: KindTarget, kubectl: Kubectl, settings: Settings) -> bytes:
 
 
 @pytest.fixture(scope="module")
-def _stable_plans(target: KindTarget, kubectl: Kubectl) -> Iterator[None]:
+def _superusers_admitted(settings: Settings, _module_leaves_it_healthy: None) -> Iterator[None]:
+    """Deploy the poolers with the failpoint that admits the suites' superuser."""
+    name = "superusers-admitted"
+    change = {"agents/pgpool": {"failpoints": {name: True}}}
+    with Platform(settings, settings.logs / "regression.log", print).changing() as deploy:
+        deploy(replace(MUTANTS["async"], name=name, how=f"failpoint {name}", change=change))
+        yield
+
+
+@pytest.fixture(scope="module")
+def _stable_plans(target: KindTarget, kubectl: Kubectl, _superusers_admitted: None) -> Iterator[None]:
     """Turn off the parameters that make the planner's choices depend on timing."""
     on_primary, reload = partial(psql, kubectl, primary(target).name), "SELECT pg_reload_conf()"
     on_primary(*(f"ALTER SYSTEM SET {name} = off" for name in CHANGE_PLANS), reload)
@@ -72,12 +84,8 @@ def beside_primary(
     target: KindTarget, kubectl: Kubectl, settings: Settings, archive: bytes, _stable_plans: None
 ) -> Iterator[Runner]:
     enter = [*kubectl.program, "exec", "--stdin", primary(target).name, "--container=postgres", "--"]
-    with ExitStack() as stack:
-        for pod in target.access.kube.pods("pgpool"):
-            in_pooler = "exec", pod.name, "--container=pgpool", "--"
-            kubectl(*in_pooler, "touch", ADMIT_SUPERUSERS)
-            stack.callback(kubectl, *in_pooler, "rm", ADMIT_SUPERUSERS)
-        yield stack.enter_context(runner(enter, settings.major, archive, secrets.token_hex(24)))
+    with runner(enter, settings.major, archive, secrets.token_hex(24)) as found:
+        yield found
 
 
 @pytest.mark.parametrize("address", ["5432", "6432"])

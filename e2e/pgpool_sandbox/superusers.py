@@ -59,17 +59,10 @@ def check_the_platforms_superusers_cannot_try_a_password(_: SessionGate, __: Pat
         assert "password" not in error, error
 
 
-def check_the_regression_tests_are_admitted(_: SessionGate, folder: Path) -> None:
-    as_admin(folder, f"ALTER ROLE {BACKEND_ROLE} SUPERUSER")
-    (folder / "regression-tests").touch()
-    assert refusal(user=BACKEND_ROLE) == ""
-
-
 CHECKS = (
     check_a_role_is_refused_while_it_is_a_superuser,
     check_a_session_keeps_the_role_of_its_login,
     check_the_platforms_superusers_cannot_try_a_password,
-    check_the_regression_tests_are_admitted,
 )
 
 

@@ -29,8 +29,6 @@ CREATE ROLE deputy LOGIN PASSWORD '{0}' IN ROLE suite_owner;
 ALTER ROLE deputy SET role = suite_owner
 """
 """`postgres` cannot log in over the network. PgBouncer rejects superusers, so `deputy` becomes one after its login."""
-ADMIT_SUPERUSERS = "/run/pgpool/regression-tests"
-"""While this file exists in a pooler pod, its pgpool admits superusers (ha/pgpool/fork/src/protocol/superusers.c)."""
 RUN_S, STEP_S = 1200, 10
 """Timeouts for a suite and for one wait in a test. isolationtester cancels a step after twice STEP_S."""
 CONCURRENCY = 4

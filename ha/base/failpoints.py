@@ -71,6 +71,7 @@ FAILPOINTS: Mapping[str, Failpoint] = {
             "pooled-cut-off-off", "pooler: clients that wait for a former primary are not disconnected"
         ),
         Failpoint("pooled-mark-off", "pooler: one PgBouncer client's session state leaks to the next"),
+        Failpoint("superusers-admitted", "pooler: pgpool admits superusers, as PostgreSQL's own tests need"),
         Failpoint("reconciler-off", "pooler: the agent never corrects pgpool's view of the instances"),
         Failpoint("reconciler-late", "pooler: delay before the agent corrects pgpool's view", 60),
     )

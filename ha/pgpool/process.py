@@ -25,6 +25,8 @@ __all__ = ["Pgpool", "has_read_its_files", "orphaned_segments", "pcp_processes"]
 log = logging.getLogger("ha.pool")
 
 PGPOOL = "/usr/sbin/pgpool"
+ADMITS_SUPERUSERS = "PGPOOL_ADMITS_SUPERUSERS"
+"""The variable that fork/src/protocol/superusers.c reads."""
 PID_FILE = "pgpool.pid"
 READ = "files-read"
 """A marker file whose modification time is the last time that pgpool was started or reloaded."""
@@ -81,6 +83,10 @@ class Pgpool(Child):
         self._run = run
         self._sockets = (f".s.PGSQL.{settings.port}", f".s.PGSQL.{settings.pgpool.pcp_port}")
         self._command = [program, "-n", "-f", "pgpool.conf", "-a", "pool_hba.conf", "-F", "pcp.conf"]
+        # Always set, so that only the failpoint, and no variable of the pod, can turn this on.
+        self._environment = {
+            ADMITS_SUPERUSERS: "on" if settings.failpoints.on("superusers-admitted") else "off"
+        }
         self._restarts, self._crashes = Restarts(), Crashes()
         self._complete = self._is_reload_pending = False
         self.refused = 0
@@ -193,6 +199,7 @@ class Pgpool(Child):
             self._command,
             below=NICE_INCREMENT,
             cwd=self._run,
+            env=os.environ | self._environment,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             process_group=0,

@@ -72,6 +72,8 @@ class Failpoints:
     """PgBouncer clients that wait for a former primary are not disconnected."""
     pooled_mark_off: Flag = False
     """Session state set by one PgBouncer client leaks to the next."""
+    superusers_admitted: Flag = False
+    """pgpool admits superusers, as PostgreSQL's regression tests need."""
     reconciler_off: Flag = False
     """The pooler's agent observes the instances but takes no action."""
     reconciler_late: Annotated[int, IntRange(0, 60, "seconds")] = 0

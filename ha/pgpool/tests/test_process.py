@@ -9,11 +9,13 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from ha.base.failpoints import Failpoints
 from ha.base.process import Heartbeat, restart_in_s
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import GROUPS
@@ -36,12 +38,12 @@ SETTINGS = Settings.parse(RAW | {"agent_port": 1, **GROUPS}, Secrets(), "")
 eventually = partial(until, within_s=60)
 
 
-def scripted(folder: Path, script: str) -> Pgpool:
+def scripted(folder: Path, script: str, settings: Settings = SETTINGS) -> Pgpool:
     """Return a Pgpool that runs this script in place of pgpool."""
     program = folder / "stand-in"
     program.write_text(script)
     program.chmod(0o755)
-    return Pgpool(SETTINGS, folder, Heartbeat(), str(program))
+    return Pgpool(settings, folder, Heartbeat(), str(program))
 
 
 @pytest.fixture
@@ -58,6 +60,21 @@ def alive(tmp_path: Path) -> bool:
     """Return whether the fake pgpool's child is running. A zombie does not count."""
     stat = Path("/proc") / (tmp_path / "child").read_text().strip() / "stat"
     return stat.exists() and stat.read_text().rpartition(")")[2].split()[0] != "Z"
+
+
+@pytest.mark.parametrize(("active", "expected"), [({}, "off\n"), ({"superusers-admitted": True}, "on\n")])
+def test_only_the_failpoint_admits_superusers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, active: dict[str, bool], expected: str
+) -> None:
+    monkeypatch.setenv("PGPOOL_ADMITS_SUPERUSERS", "on")
+    script = "#!/bin/sh\necho $PGPOOL_ADMITS_SUPERUSERS > new; mv new seen; exec sleep 60"
+    pool = scripted(tmp_path, script, replace(SETTINGS, failpoints=Failpoints(active)))
+    pool.ensure_running(0, ["up"])
+    try:
+        eventually((tmp_path / "seen").exists)
+        assert (tmp_path / "seen").read_text() == expected
+    finally:
+        pool.stop()
 
 
 SIGCHLD_SCRIPT = f"""#!{sys.executable} -IS
