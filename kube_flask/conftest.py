@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -10,22 +12,67 @@ from pathlib import Path
 import psycopg2.extensions
 import pytest
 
+from ha.module.tests.servers import USER
+from ha.module.tests.servers import _installed as installed_major
 from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
 from kube_flask.__main__ import main
 from kube_flask.commands.sessions import command as sessions
-from kube_flask.installation import installation
+from kube_flask.installation import installation, superuser
 from kube_flask.installation.installation import Installation
 from kube_flask.installation.pods import Pod
+from kube_flask.synth.settings import versions
 
 EXEC_HERE = ("sh", "-c", 'while [ "$1" != -- ]; do shift; done; shift; exec "$@"', "kubectl")
 """Stands in for `kubectl exec`: it runs the program on this machine."""
+SINCE_17 = (
+    (superuser.FOR_LOGIN, "transaction_timeout"),
+    (superuser.PINNED, "transaction_timeout"),
+    (superuser.PINNED, "event_triggers"),
+)
+VALUES_SINCE_17 = tuple(pinned[name] for pinned, name in SINCE_17)
 Connect = Callable[..., psycopg2.extensions.connection]
 
 
-def pod_for(server: Postgres, name: str = "postgres-0") -> Pod:
-    """Return a pod whose PostgreSQL is this server."""
-    path = f"PATH={BINARIES[-1].parent}:{os.environ['PATH']}"
-    return Pod(name, ("env", path, *EXEC_HERE), port=server.port, socket_folder=server.folder)
+def pod_for(server: Postgres, name: str = "postgres-0", binaries: Path | None = None) -> Pod:
+    """Return a pod whose PostgreSQL is this server, and whose `python3` has the package `ha`."""
+    path = f"PATH={binaries or BINARIES[-1].parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+    kubectl = "env", path, f"PYTHONPATH={Path(__file__).parents[1]}", *EXEC_HERE
+    return Pod(name, kubectl, port=server.port, socket_folder=server.folder)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def parameters_of_local_version() -> Iterator[None]:
+    """Pins no parameter that this machine's PostgreSQL lacks, because that would refuse the login."""
+    with pytest.MonkeyPatch.context() as patch:
+        if BINARIES and int(BINARIES[-1].parts[-3]) < 17:
+            for pinned, name in SINCE_17:
+                patch.delitem(pinned, name)
+        yield
+
+
+@pytest.fixture(scope="module")
+def supported_pod() -> Iterator[tuple[Postgres, Pod]]:
+    """A server of the default major version with the database `shop`, which that role owns, and its pod."""
+    binaries = installed_major(versions.DEFAULT) / "bin"
+
+    def initdb(data: Path) -> None:
+        logins = "--username=postgres", "--auth-local=trust", "--auth-host=scram-sha-256"
+        command = [binaries / "initdb", "--no-sync", "--locale=C.utf8", *logins, data]
+        subprocess.run(command, user=USER, cwd="/", check=True, stdout=subprocess.DEVNULL)
+
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        local_postgres(initdb, program=binaries / "postgres") as found,
+    ):
+        for (pinned, name), value in zip(SINCE_17, VALUES_SINCE_17, strict=True):
+            patch.setitem(pinned, name, value)
+        for statement in (
+            "CREATE DATABASE repmgr",
+            "CREATE ROLE shop LOGIN",
+            "CREATE DATABASE shop OWNER shop",
+        ):
+            found.query(statement)
+        yield found, pod_for(found, binaries=binaries)
 
 
 @pytest.fixture(scope="module")

@@ -24,4 +24,7 @@ nothing if the role does not exist. The caller opens the sessions and runs the p
 
 The loader owns the whole copy, so a function that the load evaluates can read and change all rows of the copy. Compare
 the rows afterwards.
+
+`kube-flask load` has no source to compare with, and every object goes to the database's owner. So its temporary login
+acts as that owner (role_login.py), and runs the dump in one transaction (dump_load.py).
 """

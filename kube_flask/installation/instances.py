@@ -27,7 +27,10 @@ SELECT json_build_object(
     - (SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'),
   'reserved_slots', current_setting('superuser_reserved_connections')::int
     + coalesce(current_setting('reserved_connections', true)::int, 0),
-  'has_database_postgres', EXISTS (SELECT FROM pg_database WHERE datname = 'postgres' AND datallowconn),
+  'has_database_postgres', EXISTS (SELECT FROM pg_database
+    WHERE datname = 'postgres' AND datallowconn AND datconnlimit <> -2),
+  'has_login_trigger', EXISTS (SELECT FROM pg_database d WHERE to_jsonb(d) @> '{{"dathasloginevt": true}}'),
+  'user_defaults', ARRAY(SELECT DISTINCT split_part(unnest(setconfig), '=', 1) FROM pg_db_role_setting),
   'version', version())
 """
 
@@ -47,6 +50,10 @@ class Instance:
     """The connection slots that are left beside one session of the operator."""
     reserved_slots: int = 0
     has_database_postgres: bool = True
+    has_login_trigger: bool = False
+    """Whether any database may have an event trigger that runs at a login, and can refuse it."""
+    user_defaults: Sequence[str] = ()
+    """The parameters that ALTER ROLE or ALTER DATABASE has set."""
     version: str = ""
 
     @property

@@ -7,14 +7,18 @@ import psycopg2
 import pytest
 
 from ha.base.tests.test_environment import INJECTED
-from kube_flask.commands.psql import main, psql_command, warnings
+from kube_flask.__main__ import main
+from kube_flask.commands.psql import psql_program, warnings
 from kube_flask.conftest import pod_for
 from kube_flask.installation.instances import probe
 
 
+def psql_command(instance, database, arguments, *, terminal):
+    return instance.login.pod.command(*psql_program(instance, database, arguments, terminal=terminal))
+
+
 def psql(instance, *arguments, database=None, stdin=""):
     command = psql_command(instance, database, arguments, terminal=False)
-    assert "--tty" not in command
     done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
     return done.returncode, done.stdout
 
@@ -25,6 +29,10 @@ def test_input_arguments_and_the_exit_code_pass_through(server):
     flags = "-At", "--set=ON_ERROR_STOP=1", "--set=word=$HOME 'x'"
     assert psql(instance, *flags, stdin=script) == (3, "postgres|postgres|$HOME 'x'\n")
     assert warnings(instance, [instance]) == []
+
+
+def test_psqls_own_option_chooses_another_login(server):
+    assert psql(probe(pod_for(server)), "-Ushop", "-Atc", "SELECT session_user") == (0, "shop\n")
 
 
 def test_an_applications_variables_in_the_pod_are_ignored(server, monkeypatch):
@@ -68,7 +76,7 @@ def test_a_former_primary_and_a_closed_instance_get_a_warning(server):
 
 def test_psqls_options_without_the_separator_get_a_hint(capsys):
     with pytest.raises(SystemExit):
-        main(["-c", "SELECT 1"], "kube-flask psql")
+        main(["psql", "-c", "SELECT 1"])
     assert "put psql's own arguments after --" in capsys.readouterr().err
 
 
