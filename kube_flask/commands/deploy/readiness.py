@@ -56,7 +56,7 @@ def wait(
     if not rollout.may_exec:
         return "the pods are ready; the database was not checked, for lack of permission to run `ha status`"
     report = rollout.report
-    if settings.backup.kind != "none":
+    if settings.backup.is_written:
         report = _await_first_backup(shell, installation, report, deadline - time.monotonic())
     _announce_outcome(shell, installation, settings, rollout.report)
     _announce_warnings(shell, report if report.instances else rollout.report)
