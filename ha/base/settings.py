@@ -1,17 +1,19 @@
 """The agents' settings, read from ha.json, the mounted Secret and the pod's name.
 
 All defaults are in synth, the program that generates the manifests and ha.json. A key may be missing from ha.json only
-where that means "off".
+where that means "off". Unknown keys are ignored, so that agents start with the ha.json of another release.
 """
 
 from __future__ import annotations
 
 import json
 import os
-from dataclasses import MISSING, dataclass, fields, replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, get_type_hints
+from typing import Any
+
+import msgspec
 
 from ha.base.credentials import Secrets, SettingsError
 from ha.base.failpoints import OFF, Failpoints
@@ -43,11 +45,6 @@ READER = "-reader"
 """The read replicas' StatefulSet and Service are named like those of the voting instances, plus this suffix."""
 TLS_MODES = ("prefer", "require")
 PURPOSES = ("copy", "replacement")
-RETIRED = {
-    "timing.child_nodes_disconnect_s",
-    *(f"pgpool.health_check_{name}" for name in ("period_s", "timeout_s", "max_retries", "retry_delay_s")),
-}
-"""Keys without an effect that the ha.json of an older release still contains."""
 
 
 @dataclass(frozen=True)
@@ -97,7 +94,6 @@ class Timing:
     election_rerun_s: int
     wal_sender_timeout_s: int
     primary_visibility_consensus: bool = False
-    """This key is optional, because releases up to 0.8 write it only when it is on."""
 
 
 @dataclass(frozen=True)
@@ -196,7 +192,7 @@ class Settings:
     failpoints: Failpoints = OFF
     backup: Backup = NO_BACKUPS
     read_port: int = 0
-    """pgpool's port for read-only sessions on a standby, or 0 if ha.json has none, as in release 0.1.0."""
+    """pgpool's port for read-only sessions on a standby, or 0 for none."""
     volume: Path = Path("/var/lib/postgresql")
     run: Path = Path("/run/postgresql")
     hosts_file: Path | None = None
@@ -306,38 +302,19 @@ class Settings:
     @classmethod
     def parse(cls, raw: Any, secrets: Secrets, me: str, source: str = "ha.json") -> Settings:
         """Validate the parsed ha.json and build the settings. Raises SettingsError."""
-        if not isinstance(raw, dict):
-            raise SettingsError(f"{source}: must be an object, not {type(raw).__name__}")
-        hosts = _get(raw, "members", list, source)
         try:
-            failpoints = Failpoints.parse(raw)
+            given = msgspec.convert(raw, dict[str, Any])
+            hosts = msgspec.convert(given, _Hosts).members
+            given |= {
+                "me": me,
+                "members": [_member(host) for host in hosts],
+                "secrets": secrets,
+                "failpoints": Failpoints.parse(given),
+            }
+            # Path is the only type in the settings that msgspec does not know.
+            settings = msgspec.convert(given, cls, dec_hook=lambda _, text: Path(text))
         except ValueError as error:
             raise SettingsError(f"{source}: {error}") from error
-        settings = cls(
-            me=me,
-            cluster=_get(raw, "cluster", str, source),
-            members=tuple(_member(host, source) for host in hosts),
-            pools=_get(raw, "pools", str, source),
-            sync_standbys=_get(raw, "sync_standbys", int, source),
-            port=_get(raw, "port", int, source),
-            read_port=_get(raw, "read_port", int, source) if "read_port" in raw else 0,
-            agent_port=_get(raw, "agent_port", int, source),
-            postgres=_section(Postgres, raw, "postgres", source),
-            timing=_section(Timing, raw, "timing", source),
-            pgpool=_section(Pgpool, raw, "pgpool", source),
-            secrets=secrets,
-            failpoints=failpoints,
-            backup=_section(Backup, raw, "backup", source) if "backup" in raw else NO_BACKUPS,
-            hosts_file=_path(raw, "hosts_file", source),
-            readers=_get(raw, "readers", int, source) if "readers" in raw else 0,
-            pooled=_section(Pooled, raw, "pooled", source) if "pooled" in raw else None,
-            postgres_version=_get(raw, "postgres_version", int, source) if "postgres_version" in raw else 0,
-            tls=_section(Tls, raw, "tls", source) if "tls" in raw else Tls(),
-            move=_get(raw, "move", dict, source) if "move" in raw else None,
-            site=_section(Site, raw, "site", source) if "site" in raw else None,
-            restore_purpose=_get(raw, "restore_purpose", str, source) if "restore_purpose" in raw else "",
-            restore_run_jobs=raw.get("restore_run_jobs") is True,
-        )
         settings._check(source)
         return settings
 
@@ -361,38 +338,13 @@ class Settings:
             )
 
 
-def _member(host: Any, source: str) -> Member:
-    """Build an instance from its host name, which must start with NAME-ORDINAL."""
-    name = host.split(".", 1)[0] if isinstance(host, str) else ""
-    if not name.rpartition("-")[2].isdigit():
-        raise SettingsError(f"{source}: members: {host!r} is not a host that begins with NAME-ORDINAL")
+@dataclass(frozen=True)
+class _Hosts:
+    members: list[str]
+
+
+def _member(host: str) -> Member:
+    """Build an instance from its host name, which must start with NAME-ORDINAL. Raises ValueError."""
+    if not host.split(".", 1)[0].rpartition("-")[2].isdigit():
+        raise ValueError(f"members: {host!r} is not a host that begins with NAME-ORDINAL")
     return Member(host)
-
-
-def _path(raw: dict[str, Any], key: str, source: str) -> Path | None:
-    return Path(_get(raw, key, str, source)) if key in raw else None
-
-
-def _get[T](raw: dict[str, Any], key: str, kind: type[T], source: str) -> T:
-    value = raw.get(key)
-    if not isinstance(value, kind) or isinstance(value, bool):
-        raise SettingsError(f"{source}: {key} must be a {kind.__name__}, not {value!r}")
-    return value
-
-
-def _section[T](kind: type[T], raw: dict[str, Any], key: str, source: str) -> T:
-    """Build a dataclass from raw[key]; unknown keys, missing keys and wrong types are refused."""
-    group = _get(raw, key, dict, source)
-    given = {name: value for name, value in group.items() if f"{key}.{name}" not in RETIRED}
-    known = get_type_hints(kind)
-    for name, value in given.items():
-        if name not in known:
-            raise SettingsError(f"{source}: {key}.{name} is not a setting; known are {', '.join(known)}")
-        if type(value) is not known[name]:
-            raise SettingsError(f"{source}: {key}.{name} must be a {known[name].__name__}, not {value!r}")
-    for each in fields(kind):  # type: ignore[arg-type]
-        if each.default is MISSING and each.name not in given:
-            raise SettingsError(
-                f"{source}: {key}.{each.name} is missing; write the manifests again with synth"
-            )
-    return kind(**given)

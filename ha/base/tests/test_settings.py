@@ -1,13 +1,14 @@
 """Loading ha.json, and refusing invalid values."""
 
 import json
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from ha.base.settings import NO_BACKUPS, RETIRED, Backup, Secrets, Settings, SettingsError
+from ha.base.settings import NO_BACKUPS, Backup, Secrets, Settings, SettingsError
 
 GROUPS: dict[str, Any] = {
     "postgres": {"max_connections": 120, "shared_buffers_mb": 64},
@@ -24,10 +25,6 @@ GROUPS: dict[str, Any] = {
         "num_init_children": 32,
         "pcp_port": 9898,
         "connect_timeout_ms": 1000,
-        "health_check_period_s": 1,
-        "health_check_timeout_s": 2,
-        "health_check_max_retries": 2,
-        "health_check_retry_delay_s": 1,
         "search_primary_timeout_s": 30,
     },
 }
@@ -71,15 +68,20 @@ def test_manifests_that_were_moved_to_another_namespace_are_refused(tmp_path: Pa
 
 @pytest.mark.parametrize(
     ("group", "key"),
-    [(group, key) for group in GROUPS for key in GROUPS[group] if f"{group}.{key}" not in RETIRED],
+    [(group, key) for group in GROUPS for key in GROUPS[group]],
 )
 def test_a_missing_setting_is_refused_by_its_name(group: str, key: str) -> None:
-    with pytest.raises(SettingsError, match=rf"{group}\.{key} is missing"):
+    with pytest.raises(SettingsError, match=rf"missing required field `{key}` - at `\$\.{group}`"):
         parse(**{group: {name: value for name, value in GROUPS[group].items() if name != key}})
 
 
-def test_a_retired_setting_is_accepted_and_dropped() -> None:
-    assert parse(timing=GROUPS["timing"] | {"child_nodes_disconnect_s": 30}) == parse()
+def test_keys_of_another_release_are_ignored() -> None:
+    assert parse(timing=GROUPS["timing"] | {"child_nodes_disconnect_s": 30}, later={"on": True}) == parse()
+
+
+def test_the_settings_share_the_secrets_that_are_renewed(tmp_path: Path) -> None:
+    secrets = Secrets.load(tmp_path)
+    assert Settings.parse(RAW, secrets, me="postgres-1").secrets is secrets
 
 
 def test_the_hosts_file_is_maintained_only_if_it_is_named() -> None:
@@ -92,25 +94,20 @@ def test_the_hosts_file_is_maintained_only_if_it_is_named() -> None:
         ({"members": RAW["members"][:2]}, "odd number"),
         ({"members": [RAW["members"][0]] * 3}, "twice"),
         ({"members": ["db.example"] * 3}, "NAME-ORDINAL"),
-        ({"members": [7]}, "NAME-ORDINAL"),
+        ({"members": [7]}, "Expected `str`, got `int` - at `$.members[0]`"),
         ({"sync_standbys": 2}, "0..1"),
-        ({"sync_standbys": True}, "sync_standbys must be a int"),
-        ({"port": "5432"}, "port must be a int"),
-        ({"cluster": None}, "cluster must be a str"),
-        ({"hosts_file": True}, "hosts_file must be a str"),
-        ({"timing": {"speed": 1}}, "timing.speed is not a setting"),
-        ({"timing": {"monitor_interval_s": "1"}}, "timing.monitor_interval_s must be a int"),
-        ({"timing": {"monitor_interval_s": True}}, "timing.monitor_interval_s must be a int"),
-        (
-            {"timing": {"primary_visibility_consensus": 1}},
-            "timing.primary_visibility_consensus must be a bool",
-        ),
-        ({"backup": {"kind": "volume"}}, "backup.host is missing"),
-        ({"pgpool": []}, "pgpool must be a dict"),
+        ({"sync_standbys": True}, "Expected `int`, got `bool` - at `$.sync_standbys`"),
+        ({"port": "5432"}, "Expected `int`, got `str` - at `$.port`"),
+        ({"cluster": None}, "$.cluster"),
+        ({"hosts_file": True}, "$.hosts_file"),
+        ({"timing": {"monitor_interval_s": "1"}}, "$.timing.monitor_interval_s"),
+        ({"timing": {"primary_visibility_consensus": 1}}, "$.timing.primary_visibility_consensus"),
+        ({"backup": {"kind": "volume"}}, "missing required field `host` - at `$.backup`"),
+        ({"pgpool": []}, "Expected `object`, got `array` - at `$.pgpool`"),
     ],
 )
 def test_an_invalid_setting_is_refused_with_a_message(changes: dict[Any, Any], says: str) -> None:
-    with pytest.raises(SettingsError, match=says):
+    with pytest.raises(SettingsError, match=re.escape(says)):
         parse(**changes)
 
 
