@@ -20,16 +20,6 @@ FORMS = (
     # What date(1) prints, with LC_TIME of C, en_US and en_GB, and with --rfc-email.
     *("%a %b %d %H:%M:%S %Y", "%a %b %d %I:%M:%S %p %Y", "%a %d %b %H:%M:%S %Y", "%a, %d %b %Y %H:%M:%S"),
 )
-CLOCK = re.compile(r"\d:\d|\d{8}T\d{4}|\d{1,2}[./]\d{1,2}[./]\d{4}|\d{4}/\d{1,2}/\d{1,2}")
-RELATIVE = {"now", "today", "yesterday", "tomorrow", "ago", "noon", "midnight"}
-CALENDAR = {
-    f"{datetime(2026, month, 1):{form}}".lower() for month in range(1, 13) for form in ("%b", "%B")
-} | {f"{datetime(2026, 1, day):{form}}".lower() for day in range(1, 8) for form in ("%a", "%A")}
-BESIDE = {
-    *("t", "z", "utc", "gmt", "am", "pm", "at", "a", "an", "the", "last", "st", "nd", "rd", "th", "s", "sec"),
-    *("second", "m", "min", "minute", "h", "hour", "d", "day", "week"),
-}
-"""The other words that may occur in a time, in the singular."""
 MAX_BYTES = 63
 """The longest name of a restore point (MAXFNAMELEN, xlog_internal.h)."""
 
@@ -46,7 +36,7 @@ class RecoveryPoint:
     note: str = field(default="", compare=False)
 
     def __str__(self) -> str:
-        """Return the form that agents of every release can read."""
+        """Return the form that is sent to the agents and stored."""
         return self.at.isoformat() if self.at else self.name or "latest"
 
     @property
@@ -64,9 +54,10 @@ def shown(at: datetime) -> str:
 
 
 def parse_point(text: str, now: datetime | None = None) -> RecoveryPoint:
-    """Parse a recovery target. Raises ValueError for a text that looks like a time but is not a valid one.
+    """Parse a recovery target. Raises ValueError for a text that begins with a date but is not a valid time.
 
-    A time without a zone is UTC. A time without a date is its most recent occurrence.
+    A time without a zone is UTC. A time without a date is its most recent occurrence. Any other text is a
+    name, which a restore looks up before it changes anything.
     """
     cleaned = " ".join(text.split())
     if not cleaned:
@@ -79,7 +70,7 @@ def parse_point(text: str, now: datetime | None = None) -> RecoveryPoint:
         at = _time(plain, _offset(zone), now or datetime.now(UTC))
     except (ValueError, OverflowError):
         at = None
-    if at is None and _is_like_a_time(cleaned):
+    if at is None and DATE.match(cleaned):
         raise ValueError(f"{cleaned!r} is not a valid time; write it as {EXAMPLE}")
     if at is None:
         if len(text.encode()) > MAX_BYTES:
@@ -119,16 +110,3 @@ def _time(plain: str, zone: timezone, now: datetime) -> datetime | None:
             return None
         return at.astimezone(UTC)
     return None
-
-
-def _is_like_a_time(text: str) -> bool:
-    """Return whether a text consists only of words used in times, and so is not a restore point's name."""
-    if DATE.match(text):
-        return True
-    # Ignore zone abbreviations such as CET here. They are not supported, because several are ambiguous.
-    words = {word.lower() for word in re.findall(r"[^\W\d_]+", text) if not re.fullmatch(r"[A-Z]{3,4}", word)}
-    known = RELATIVE | CALENDAR | BESIDE
-    if not all(word in known or word.removesuffix("s") in known for word in words):
-        return False
-    dated = words & (CALENDAR | {"am", "pm"}) and re.search(r"\d", text)
-    return bool(CLOCK.search(text) or words & RELATIVE or dated)

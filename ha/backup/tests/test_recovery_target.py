@@ -1,4 +1,4 @@
-"""Parsing recovery targets as users type them. A time is never mistaken for the name of a restore point."""
+"""Parsing recovery targets as users type them. A text in no documented form is never taken for a time."""
 
 from __future__ import annotations
 
@@ -41,7 +41,6 @@ def test_a_time_is_parsed(text: str, meant: str, note: str) -> None:
     assert found.spoken == f"2026-12-22 {meant} UTC"
     assert note in found.note
     assert bool(note) == bool(found.note)
-    # This is the form that agents of every release can read.
     assert datetime.fromisoformat(str(found)) == found.at == parse_point(str(found)).at
 
 
@@ -53,32 +52,9 @@ def test_a_time_without_a_date_is_its_most_recent_occurrence() -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        *(
-            "2026-12-22",
-            "2026-13-22 15:04",
-            "2026-12-22 25:00",
-            "2026-12-22 15:04:05 CET",
-            "25:00",
-            "15:4:3:2",
-        ),
+        *("2026-12-22", "2026-13-22 15:04", "2026-12-22 25:00", "2026-12-22 15:04:05 CET"),
         *("2026-12-22 15:04 Europe/Berlin", "2026-12-22 15:04:05+99:00", "2026-12-22 15:04 +0100 UTC"),
-        *(
-            "0001-01-01T00:00:00+14:00",
-            "9999-12-31T23:59:59-12:00",
-            "20261222T150405Z",
-            "2026-12-22 the drop",
-        ),
-        *(
-            "12/22/2026 15:04",
-            "2026/12/22 15:04",
-            "22.12.2026",
-            "Dec 22 15:04:05",
-            "15:04 CET",
-            "22 Dec 2026",
-        ),
-        # The weekday is wrong: this date is a Tuesday.
-        "Mon Dec 22 15:04:05 UTC 2026",
-        *("now", "yesterday", "yesterday 15:04", "5 minutes ago", "an hour ago", "3pm"),
+        *("0001-01-01T00:00:00+14:00", "9999-12-31T23:59:59-12:00", "2026-12-22 the drop"),
     ],
 )
 def test_an_invalid_time_is_refused(text: str) -> None:
@@ -99,6 +75,10 @@ def test_an_invalid_time_is_refused(text: str) -> None:
             "march",
         ),
         *("vor dem Löschen", "release 2026-12"),
+        # These are no documented forms of a time, and a guess could restore to another time than was meant.
+        *("yesterday", "15:04 CET", "03/04/2026 15:04", "22.12.2026", "25:00"),
+        # The weekday is wrong: this date is a Tuesday.
+        "Mon Dec 22 15:04:05 UTC 2026",
     ],
 )
 def test_any_other_text_is_a_restore_point(name: str) -> None:
