@@ -63,7 +63,10 @@ def copy_backup(
         spaces = f"--tablespace-map-all={new_tablespace_home(volume.spaces)}"
         try:
             run_copy(
-                [*tool.restore(lineage, backup.label, volume.incoming), spaces], beat=beat, unwanted=unwanted
+                [*tool.restore(lineage, backup.label, volume.incoming), spaces],
+                beat=beat,
+                unwanted=unwanted,
+                step=f"copying the backup {backup.label}",
             )
         except CommandFailed as error:
             if not tool.is_damage(error, lineage):

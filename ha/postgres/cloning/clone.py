@@ -5,6 +5,7 @@ The `beat` callbacks are the agent's heartbeat, which keeps the liveness probe p
 
 from __future__ import annotations
 
+import logging
 import os
 import subprocess
 import tempfile
@@ -13,6 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from enum import Enum
+from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
@@ -51,6 +53,9 @@ __all__ = [
     "wait_while_progressing",
 ]
 
+log = logging.getLogger("ha.clone")
+REPORT_EVERY_S = 10.0
+TAIL_BYTES = 300
 ACKNOWLEDGED_WITHIN_S = 3.0
 POLL_S = 0.1
 CHECK_INTERVAL_S = 0.2
@@ -216,8 +221,9 @@ def _base_backup(
     command = [pg_basebackup, "-D", str(volume.incoming), "-d", copy_conninfo(settings, source), *options]
     for there, here in spaces.items():
         command += ["-T", f"{_escaped(there)}={_escaped(str(here))}"]
+    command += ["-X", "stream", "-c", "fast", "--no-password", "--progress", "--verbose"]
     try:
-        run_copy([*command, "-X", "stream", "-c", "fast", "--no-password"], beat=beat, unwanted=unwanted)
+        run_copy(command, beat=beat, unwanted=unwanted, step=f"cloning {source.name}")
     except (CommandFailed, Abandoned):
         volume.clear_incoming(beat)
         raise
@@ -291,14 +297,19 @@ def wait_while_progressing(
     beat: Callable[[], None],
     unwanted: Callable[[], str | None],
     stalled_s: float = STALLED_S,
+    describe: Callable[[], str] | None = None,
 ) -> bool:
     """Wait for a process to exit. Return False if the value of `progress` stays the same for `stalled_s` before that.
 
-    Raises Abandoned if `unwanted` returns a reason.
+    Raises Abandoned if `unwanted` returns a reason. describe: returns the present step, which is logged now and then.
     """
-    timer = StallTimer(time.monotonic())
+    began = reported = time.monotonic()
+    timer = StallTimer(began)
     while not ends(child, CHECK_INTERVAL_S):
         beat()
+        if describe and (now := time.monotonic()) - reported >= REPORT_EVERY_S:
+            reported = now
+            log.info("for %.0f s: %s", now - began, describe())
         if why := unwanted():
             raise Abandoned(why)
         if timer.stalled_s(progress(), time.monotonic()) > stalled_s:
@@ -314,12 +325,13 @@ def run_copy(
     env: Mapping[str, str] | None = None,
     stalled_s: float = STALLED_S,
     in_memory: bool = False,
+    step: str = "",
 ) -> str:
     """Run a long command without a total time limit, and return its output.
 
     `beat` and `unwanted` are called repeatedly meanwhile. Raises Abandoned if `unwanted` returns a reason, and
     CommandFailed if the command fails or does no I/O for `stalled_s`. in_memory: the output is a result, which a full
-    /tmp must not truncate.
+    /tmp must not truncate. step: what the command does; it is logged now and then, with the command's last line.
     """
     with (
         open(os.memfd_create("output"), errors="replace")
@@ -335,9 +347,10 @@ def run_copy(
             # pg_basebackup forks a WAL receiver. With a separate process group, both can be killed together.
             start_new_session=True,
         )
+        describe = partial(_with_last_line, step, log_file) if step else None
         try:
             if not wait_while_progressing(
-                child, lambda: context_switches(child.pid), beat, unwanted, stalled_s
+                child, lambda: context_switches(child.pid), beat, unwanted, stalled_s, describe
             ):
                 raise CommandFailed(command, None, f"{_read(log_file)}\nno progress for {stalled_s:g} s")
         finally:
@@ -351,6 +364,13 @@ def run_copy(
 def _kill(child: subprocess.Popen[Any]) -> None:
     end_group(child.pid)
     child.wait()
+
+
+def _with_last_line(step: str, output: IO[str]) -> str:
+    # The command shares the file's offset, which pread leaves alone.
+    tail = os.pread(output.fileno(), TAIL_BYTES, max(os.fstat(output.fileno()).st_size - TAIL_BYTES, 0))
+    words = tail.decode(errors="replace").strip().rpartition("\n")[2].split()
+    return f"{step}: {' '.join(words)}" if words else step
 
 
 def _read(output: IO[str]) -> str:

@@ -107,7 +107,13 @@ def _replay(
 ) -> None:
     """Run PostgreSQL until it shuts down at its recovery target."""
     with private_server(settings, data, parameters, beat) as server:
-        if not wait_while_progressing(server.child, lambda: _progress(data), beat, unwanted):
+        if not wait_while_progressing(
+            server.child,
+            lambda: _progress(data),
+            beat,
+            unwanted,
+            describe=lambda: "replaying WAL on the copy",
+        ):
             raise CommandFailed(server.command, None, server.log())
         # PostgreSQL also exits with 0 when a signal has shut it down before the target.
         if server.child.returncode or REACHED not in server.log():

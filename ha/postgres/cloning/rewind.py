@@ -56,7 +56,8 @@ def rewind(
             beat()
             discard_copies()
 
-        output = run_copy(command, beat=meanwhile, unwanted=unwanted, stalled_s=RECOVERY_S).strip()
+        step = f"rewinding from {source.name}"
+        output = run_copy(command, beat=meanwhile, unwanted=unwanted, stalled_s=RECOVERY_S, step=step).strip()
     log.info(output)
     diverged = DIVERGED.search(output)
     if NOTHING_DONE in output or (diverged and fork is not None and parse_lsn(diverged[1]) > fork):
@@ -66,6 +67,7 @@ def rewind(
         beat=beat,
         unwanted=unwanted,
         stalled_s=RECOVERY_S,
+        step="syncing the rewound data to disk",
     )
     point_at_config(volume.pgdata, settings.run)
     volume.make_standby()

@@ -66,3 +66,33 @@ def test_a_failure_includes_the_commands_output() -> None:
     with pytest.raises(CommandFailed, match="No space left") as failed:
         run_copy(["sh", "-c", "echo No space left on device >&2; exit 1"], beat=lambda: None)
     assert "No space left" in failed.value.output
+
+
+@pytest.mark.parametrize(
+    ("step", "every_s", "logged"),
+    [("cloning a", 0.0, {"cloning a: 5/9 kB (55%)"}), ("cloning a", 60.0, set()), ("", 0.0, set())],
+    ids=["a long copy", "a short copy", "a command without a step"],
+)
+def test_a_long_copy_logs_its_step_and_keeps_its_output(tmp_path, monkeypatch, caplog, step, every_s, logged):
+    monkeypatch.setattr("ha.postgres.cloning.clone.REPORT_EVERY_S", every_s)
+    caplog.set_level("INFO", "ha.clone")
+    script = (
+        "echo start; echo '  5/9 kB   (55%)'; touch written; until test -e go; do sleep 0.01; done; echo done"
+    )
+    monkeypatch.chdir(tmp_path)
+
+    is_written: list[bool] = []
+    messages: list[str] = []
+
+    def beat() -> None:
+        caplog.clear()
+        is_written.append(Path("written").exists())
+
+    def end_after_the_first_full_round() -> None:
+        if is_written[-1] and not Path("go").exists():
+            messages.extend(caplog.messages)
+            Path("go").touch()
+
+    output = run_copy(["sh", "-c", script], beat=beat, unwanted=end_after_the_first_full_round, step=step)
+    assert output == "start\n  5/9 kB   (55%)\ndone\n"
+    assert {message.partition(" s: ")[2] for message in messages} == logged
