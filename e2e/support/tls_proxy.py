@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from ha.databases.scram import SSL_REQUEST
+from ha.net.tls import SSL_REQUEST
 from kube_flask.chaos.clients.postgres import Endpoint
 
 __all__ = ["tls_proxy", "tls_socket", "unverified_tls"]

@@ -13,13 +13,13 @@ from base64 import b64decode, b64encode
 from typing import BinaryIO
 
 from ha.databases.saslprep import prepare
+from ha.net.tls import SSL_REQUEST
 
 __all__ = ["ITERATIONS", "SSL_REQUEST", "challenge", "verifier_of"]
 
 ITERATIONS = 4096
 """The minimum that RFC 7677 allows and that Java's drivers accept."""
 MECHANISM = b"SCRAM-SHA-256\0"
-SSL_REQUEST = struct.pack("!ihh", 8, 1234, 5679)
 CHALLENGE = re.compile(rb"r=[^,]+,s=([^,]+),i=(\d+)")
 ASKS_FOR_SASL, GOES_ON = 10, 11
 """The codes of PostgreSQL's messages AuthenticationSASL and AuthenticationSASLContinue."""
@@ -34,9 +34,7 @@ def verifier_of(password: str, salt: bytes, iterations: int) -> str:
     return f"SCRAM-SHA-256${iterations}:{salt_text}${stored_text}:{server_text}"
 
 
-def challenge(
-    host: str, port: int, user: str, within_s: float, tls: ssl.SSLContext | None = None
-) -> tuple[bytes, int]:
+def challenge(host: str, port: int, user: str, within_s: float, tls: ssl.SSLContext) -> tuple[bytes, int]:
     """Begin a login, and return the salt and the iterations that the server keeps for the role. Raises OSError."""
     first = f"n,,n=,r={secrets.token_urlsafe(18)}".encode()
     start = struct.pack("!i", 3 << 16) + f"user\0{user}\0database\0postgres\0\0".encode()
@@ -51,12 +49,9 @@ def challenge(
     return b64decode(match[1]), int(match[2])
 
 
-def _connect(host: str, port: int, within_s: float, tls: ssl.SSLContext | None) -> socket.socket:
-    plain = socket.create_connection((host, port), within_s)
-    if tls is None:
-        return plain
+def _connect(host: str, port: int, within_s: float, tls: ssl.SSLContext) -> socket.socket:
     # The TLS socket takes over the descriptor, so this closes it only after a failure.
-    with plain:
+    with socket.create_connection((host, port), within_s) as plain:
         plain.sendall(SSL_REQUEST)
         if plain.recv(1) != b"S":
             raise ConnectionError(f"{host} does not offer TLS")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import ssl
+import struct
 from functools import lru_cache
 from http.client import HTTPConnection
 from pathlib import Path
@@ -15,7 +16,19 @@ from ha.base.atomic_file import put
 from ha.base.settings import Settings
 from ha.net.trust_anchors import anchored
 
-__all__ = ["CA_FILE", "MOUNTED", "Connection", "ca_file", "client_context", "keywords", "openssl_ca_file"]
+__all__ = [
+    "CA_FILE",
+    "MOUNTED",
+    "SSL_REQUEST",
+    "Connection",
+    "ca_file",
+    "client_context",
+    "keywords",
+    "openssl_ca_file",
+]
+
+SSL_REQUEST = struct.pack("!ihh", 8, 1234, 5679)
+"""The message with which a PostgreSQL client asks for TLS."""
 
 MOUNTED = Path("/etc/kube-flask/tls")
 """Where the pod's manifest mounts the Secret with the certificate."""

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import logging
 import socket
-import struct
 import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from ha.net.tls import SSL_REQUEST
 from ha.postgres.server import Server
 from ha.postgres.sessions.refusals import is_damage, is_recovering, reason
 from ha.postgres.sessions.sql import FULL, QueryFailed, SqlSession
@@ -32,7 +32,6 @@ NO_LOGIN_S = 20.0
 """How long a postmaster may ignore or refuse every connection before the primary steps down."""
 BLOCKED_S = 60.0
 """How long logins may hang, although the postmaster accepts connections, before the primary steps down."""
-SSL_REQUEST = struct.pack("!II", 8, 80877103)
 MISSING = """
 SELECT pg_is_in_recovery(), string_agg(datname, ', ' ORDER BY datname) FROM pg_database
 WHERE dattablespace = 1663 AND datconnlimit <> -2
