@@ -20,6 +20,7 @@ from ha.databases.pending_statements import (
     twin,
 )
 from ha.databases.role_attributes import withdrawals
+from ha.postgres.sessions.quoting import quoted
 
 __all__ = ["DECLARED", "DELETED", "deleted_roles", "deletions", "left_behind"]
 
@@ -159,7 +160,5 @@ def _may_revoke(item: Item, seen: Catalog) -> bool:
 
 
 def _script(steps: Iterable[Change]) -> str:
-    def quoted(name: str) -> str:
-        return '"' + name.replace('"', '""') + '"'
 
     return "; ".join(one.text.format(*map(quoted, one.names)) for step in steps for one in step.statements)

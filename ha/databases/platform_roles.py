@@ -25,6 +25,7 @@ from ha.databases.reserved_names import free_reserved_names
 from ha.databases.twin_roles import keep_twins
 from ha.postgres.server import Server
 from ha.postgres.sessions.platform_sessions import AGENT, HOME, NO_TIMEOUTS
+from ha.postgres.sessions.quoting import quoted
 from ha.postgres.sessions.sql import prepared
 
 __all__ = ["Dumps", "PlatformRoles", "RoleFacts", "due", "ensure_roles"]
@@ -136,12 +137,12 @@ def due(facts: RoleFacts) -> Iterator[str]:
         named = {value.partition("=")[0] for value in facts.defaults.get((role, ""), ())}
         for name, value in NO_TIMEOUTS.items():
             if name not in named:
-                yield f"ALTER ROLE {_quoted(role)} SET {name} = {_plain(value)}"
+                yield f"ALTER ROLE {quoted(role)} SET {name} = {_plain(value)}"
     for (role, database), values in facts.defaults.items():
         # A setting for one database would override the role's default, so reset it.
         for name in wanted(role) if database and role in ROLES else ():
             if any(value.startswith(f"{name}=") for value in values):
-                yield f"ALTER ROLE {role} IN DATABASE {_quoted(database)} RESET {name}"
+                yield f"ALTER ROLE {role} IN DATABASE {quoted(database)} RESET {name}"
     for group in GROUPS:
         if group not in facts.groups:
             yield f"GRANT {group} TO monitor WITH INHERIT TRUE"
@@ -164,10 +165,6 @@ def _defaults(who: str, role: str, has: Sequence[str] = ()) -> Iterator[str]:
 def _plain(value: str) -> str:
     """Quote a value as a literal, unless it is a list of identifiers."""
     return value if ", " in value else f"'{value}'"
-
-
-def _quoted(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'
 
 
 Verifiers = Mapping[str, str | None]

@@ -8,12 +8,9 @@ from typing import Any
 import psycopg2.extensions
 from psycopg2.sql import SQL, Identifier
 
+from ha.postgres.sessions.quoting import quoted
+
 __all__ = ["Session", "quoted"]
-
-
-def quoted(*names: str) -> str:
-    """Return a quoted identifier, qualified if there are several names."""
-    return ".".join('"' + name.replace('"', '""') + '"' for name in names)
 
 
 @dataclass(frozen=True)

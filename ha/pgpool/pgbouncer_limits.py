@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from ha.pgpool.connection_budget import Budget, Limits, PoolUsage, limits, over_their_share
+from ha.postgres.sessions.quoting import quoted
 
 __all__ = ["CALM_S", "CONSOLE", "Limiter"]
 
@@ -93,5 +94,5 @@ class Limiter:
         logging_in = {row["database"] for row in self._execute("SHOW POOLS") if row["sv_login"]}
         for database in databases.difference(logging_in, self.spared):
             log.debug("taking back server connections of the database %r", database)
-            self._execute('RECONNECT "' + database.replace('"', '""') + '"')
+            self._execute(f"RECONNECT {quoted(database)}")
         self._apply()

@@ -35,6 +35,7 @@ from ha.pgpool.pgbouncer_limits import CONSOLE, Limiter
 from ha.pgpool.pgbouncer_pipeline import ENVIRONMENT, PKT_BUF, SBUF_LOOPCNT, after_other_sockets, pipeline
 from ha.pgpool.pgbouncer_settings import connect_query, login_options, tracked_parameters
 from ha.postgres.sessions.platform_sessions import HOME
+from ha.postgres.sessions.quoting import quoted
 from ha.postgres.sessions.sql import QueryFailed, wait
 
 __all__ = [
@@ -97,8 +98,7 @@ def _own_logins(secrets: Secrets) -> dict[str, str]:
 def auth_file(secrets: Secrets, moving: Mapping[str, str] | None = None) -> str:
     """Return PgBouncer's auth_file: the pooler's own passwords and those of a move. Others come from `auth_query`."""
     logins = {**(moving or {}), **_own_logins(secrets)}
-    quoted = {user: password.replace('"', '""') for user, password in logins.items()}
-    return "".join(f'"{user}" "{password}"\n' for user, password in quoted.items())
+    return "".join(f"{quoted(user)} {quoted(password)}\n" for user, password in logins.items())
 
 
 def _own_address(toward: str) -> str:
@@ -380,7 +380,7 @@ class Pgbouncer(Child):
             # Transactions on the source of a move do not depend on this deployment's primary.
             for name in {row["database"] for row in self.execute("SHOW SERVERS")}:
                 if not self.redirects.is_on_source(name):
-                    self.execute('RECONNECT "{}"'.format(name.replace('"', '""')))
+                    self.execute(f"RECONNECT {quoted(name)}")
         else:
             self.execute("RECONNECT")
         if self._settings.failpoints.on("pooled-cut-off-off"):
@@ -417,7 +417,7 @@ class Pgbouncer(Child):
             self.execute("SET default_pool_size = 1")
             if must_wait():
                 return False
-            self.execute('RECONNECT "{}"'.format(database.replace('"', '""')))
+            self.execute(f"RECONNECT {quoted(database)}")
             return True
         finally:
             self._restore_pool_size()

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from ha.backup.partial.request import Refused, Request
 from ha.backup.partial.sessions import LOAD_S, Sessions
 from ha.loader.session import Session
+from ha.postgres.sessions.quoting import quoted
 
 __all__ = ["changed_definitions", "definitions", "dump_flags", "first_line", "row_digests", "split_dump"]
 
@@ -37,7 +38,7 @@ FROM ONLY {table}
 def dump_flags(request: Request) -> list[str]:
     """Return the flags of pg_dump that select what is restored."""
     # Double quotes keep pg_dump from reading the name as a pattern.
-    only = ['--schema="' + request.new_name.replace('"', '""') + '"'] if request.table else []
+    only = [f"--schema={quoted(request.new_name)}"] if request.table else []
     return ["--no-password", "--no-publications", "--no-subscriptions", "--no-security-labels", *only]
 
 
