@@ -17,6 +17,8 @@ GB = 1 << 30
 THRESHOLD = 0.7
 URGENT = 0.8
 """From this share on a volume grows without a wait, so that the resize can finish before a fast load fills it."""
+ONLINE_LIMIT = 4095 * GB
+"""Azure cannot take most attached disks past this size. It is a step of its own, as a refused step adds nothing."""
 FILE_SYSTEM = (0.8, 1.4)
 """A file system's size relative to its claim. A smaller one awaits a resize, and a larger one ignores the claim."""
 
@@ -75,7 +77,8 @@ def _rounded(policy: Policy, size: int) -> int:
 
 def next_size(policy: Policy, claim: Claim) -> int:
     """Return the size after one step, regardless of the ceiling."""
-    return _rounded(policy, claim.capacity + max(claim.capacity // 2, policy.min_step_bytes))
+    size = _rounded(policy, claim.capacity + max(claim.capacity // 2, policy.min_step_bytes))
+    return min(size, ONLINE_LIMIT) if claim.capacity + policy.min_step_bytes <= ONLINE_LIMIT else size
 
 
 def decide(policy: Policy, claim: Claim, usage: Usage, *, others: int = 0, for_restore: int = 0) -> Decision:

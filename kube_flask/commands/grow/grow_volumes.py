@@ -19,6 +19,7 @@ from kube_flask.base.shell import Shell, StepFailed, as_step_failure
 from kube_flask.base.steps import Step, run_steps
 from kube_flask.base.volumes import Claim, Template
 from kube_flask.base.waiting import WaitTimeout, wait_for
+from kube_flask.commands.grow import claim_requests
 from kube_flask.installation.installation import CONFIG_MAP, STATEFUL_SET, Installation
 from kube_flask.installation.stateful_sets import BACKUP, StatefulSet, allow_template, follows_data_volumes
 from kube_flask.synth.settings.backup import default_size
@@ -29,6 +30,7 @@ POLL_S = 2.0
 MAX_PODS = 5
 STALL_TIMEOUT_S = 600.0
 """Give up after this long without a volume growing or the storage driver reporting anything new."""
+LOWER = "run kube-flask grow with a smaller size"
 
 
 def grow(installation: Installation, size: str, console: Console, logs: Path) -> int:
@@ -79,7 +81,7 @@ def _preflight(installation: Installation, kubectl: Kubectl, size: str) -> tuple
         raise StepFailed(f"kube-flask is not installed in {installation}")
     claims = _claims(kubectl, stateful_set)
     fixed = _classes_without_expansion(kubectl, claims)
-    if message := volumes.resize_error(size, volumes.size_of(stateful_set), claims, fixed):
+    if message := claim_requests.refusal(size, volumes.size_of(stateful_set), claims, fixed):
         raise StepFailed(message)
     try:
         steps = [
@@ -176,26 +178,28 @@ def _request_size(kubectl: Kubectl, claim: Claim, size: str, *options: str) -> N
     kubectl.run("patch", "persistentvolumeclaim", claim.name, "--type=merge", f"--patch={patch}", *options)
 
 
-def _smaller(targets: list[tuple[Claim, str]]) -> list[tuple[Claim, str]]:
-    return [(claim, size) for claim, size in targets if volumes.number(claim.asked) < volumes.number(size)]
+def _to_request(targets: list[tuple[Claim, str]]) -> list[tuple[Claim, str]]:
+    return [(claim, size) for claim, size in targets if claim_requests.needs_request(claim, size)]
 
 
 def _dry_run(kubectl: Kubectl, targets: list[tuple[Claim, str]]) -> None:
     """Have the API server validate every patch before the first claim is changed. Raises StepFailed."""
-    for claim, size in _smaller(targets):
+    for claim, size in _to_request(targets):
         with as_step_failure(f"cannot resize {claim.name} to {size}, so nothing was changed"):
             _request_size(kubectl, claim, size, "--dry-run=server")
 
 
 def _expand_claims(shell: Shell, installation: Installation, kubectl: Kubectl, size: str) -> str:
     targets = _targets(installation, kubectl, size)
-    smaller = _smaller(targets)
-    for claim, wanted in smaller:
+    changing = _to_request(targets)
+    for claim, wanted in changing:
         with as_step_failure(f"cannot resize {claim.name} to {wanted}"):
             _request_size(kubectl, claim, wanted)
-        if wanted != size:
+        if volumes.number(wanted) < volumes.number(claim.asked):
+            shell.announce(f"{claim.name} has not got {claim.asked}, and now requests {wanted}")
+        elif wanted != size:
             shell.announce(f"the backup volume {claim.name} grows to {wanted}")
-    return f"requested more for {len(smaller)} of {len(targets)} claims"
+    return f"changed the request of {len(changing)} of {len(targets)} claims"
 
 
 def _wait_for_resize(shell: Shell, installation: Installation, kubectl: Kubectl, size: str) -> str:
@@ -210,7 +214,7 @@ def _wait_for_resize(shell: Shell, installation: Installation, kubectl: Kubectl,
     statuses = pending()
     while statuses:
         summary = "; ".join(f"{name} {status}" for name, status in statuses.items())
-        shell.say(summary)
+        shell.say(summary + (f"; press Ctrl-C, and {LOWER}" if "Infeasible" in summary else ""))
         try:
             # Wait only for the next change of status, so that every change restarts the timeout.
             statuses = wait_for(pending, until=statuses.__ne__, timeout_s=STALL_TIMEOUT_S, interval_s=POLL_S)
@@ -218,7 +222,8 @@ def _wait_for_resize(shell: Shell, installation: Installation, kubectl: Kubectl,
             raise StepFailed(
                 f"the storage driver made no progress for {STALL_TIMEOUT_S / 60:.0f} min: {summary}",
                 f"kubectl -n {kubectl.namespace} describe pvc {next(iter(statuses))}; then run the same command again"
-                " to resume. If the driver resizes only unused volumes, `kubectl delete pod` one pod at a time",
+                f" to resume. If the driver refuses the size, {LOWER}. If it resizes only detached volumes, move to "
+                f"new ones: kube-flask grow {size} --class OTHER",
             ) from None
     return f"all volumes have {size}"
 

@@ -98,3 +98,8 @@ def test_a_claim_is_parsed() -> None:
     deleted["metadata"]["deletionTimestamp"] = "2027-01-01T00:00:00Z"
     assert not Claim.parse(deleted).is_usable
     assert not Claim.parse(item() | {"status": {"phase": "Pending"}}).is_usable
+
+
+@pytest.mark.parametrize(("gb", "expected"), [(2700, 4050), (2731, 4095), (4090, 6135), (4095, 6143)])
+def test_a_step_ends_at_the_size_that_azure_reaches_online(gb: int, expected: int) -> None:
+    assert decide(replace(POLICY, max_bytes=9000 * GB), *sized(gb)).size == expected * GB

@@ -86,8 +86,9 @@ def instance_of(name: str, stateful_set: Any, claim: Any, pod: Any) -> Instance:
         found,
         claim="deleted" if "deletionTimestamp" in metadata else "unbound" if is_unbound else "bound",
         storage_class=parsed.storage_class,
-        size=max(parsed.asked, parsed.capacity or "0", key=volumes.number),
-        requested=parsed.asked,
+        # An unfulfilled request does not count, because it may be one that no storage accepts.
+        size=parsed.capacity or parsed.asked,
+        requested=min(parsed.asked, parsed.capacity or parsed.asked, key=volumes.number),
         claim_metadata=metadata,
     )
 

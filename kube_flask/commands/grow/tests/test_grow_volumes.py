@@ -17,7 +17,7 @@ from kube_flask.base import volumes
 from kube_flask.base.kubectl import Kubectl
 from kube_flask.base.shell import StepFailed
 from kube_flask.base.volumes import MANAGER, Claim
-from kube_flask.commands.grow import grow_volumes
+from kube_flask.commands.grow import claim_requests, grow_volumes
 from kube_flask.installation.contexts import Context, parse, select
 from kube_flask.installation.installation import Installation, search
 from kube_flask.synth.settings.backup import SIZE_FOLLOWS
@@ -52,7 +52,7 @@ class Cluster:
         self.annotations = {"kube-flask/storage-size": size}
         self.files: dict[str, str] = {}
         self.expands, self.storage_class = expands, "disks"
-        self.driver = True
+        self.driver, self.refused = True, ""
         self.changes: list[str] = []
         self.interrupt = -1
         self.backup: Cluster | None = None
@@ -102,7 +102,7 @@ class Cluster:
         items = [self._claim(name) for name in names if name in self.claims]
         if self.driver:
             for one in self.claims.values():
-                one[1] = one[0]
+                one[1] = one[1] if one[0] == self.refused else one[0]
         return json.dumps({"items": items})
 
     def _claim(self, name: str) -> Any:
@@ -332,6 +332,37 @@ def test_a_size_that_the_settings_would_reject_is_invalid(size: str) -> None:
 )
 def test_kubernetes_quantities_are_parsed(quantity: str, bytes_: int) -> None:
     assert volumes.number(quantity) == bytes_
+
+
+def test_refused_requests_are_lowered(cluster: Cluster, run: Run) -> None:
+    backup = cluster.add_backup()
+    for fake, refused in ((cluster, "20Ti"), (backup, "40Ti")):
+        fake.refused = refused
+        for sizes in fake.claims.values():
+            sizes[0] = refused
+    code, output = run("20Gi")
+    assert (code, "data-postgres-0 has not got 20Ti, and now requests 20Gi" in output) == (0, True)
+    assert set(map(tuple, cluster.claims.values())) == {("20Gi", "20Gi")}
+    assert backup.claims == {"store-backup-0": ["40Gi", "40Gi"]}
+
+
+@pytest.mark.parametrize(
+    ("sizes", "wanted", "error"),
+    [
+        ([("2Ti", "10Gi")], "10Gi", "only to more than 10Gi"),
+        ([("2Ti", "2Ti")], "20Gi", "already has 2Ti"),
+        ([("2Ti", "")], "20Gi", "already has 2Ti"),
+        ([("2Ti", "2Ti"), ("2Ti", "10Gi")], "20Gi", None),
+        ([("2Ti", "2Ti"), ("20Gi", "20Gi")], "20Gi", None),
+    ],
+)
+def test_only_an_unfulfilled_request_is_lowered(
+    sizes: list[tuple[str, str]], wanted: str, error: str | None
+) -> None:
+    claims = [Claim(f"data-{number}", *pair, "disks") for number, pair in enumerate(sizes)]
+    found = claim_requests.refusal(wanted, "10Gi", claims, [])
+    assert error in (found or "") if error else found is None
+    assert not claim_requests.needs_request(claims[0], wanted)
 
 
 def test_the_largest_claim_sets_the_minimum_size() -> None:
