@@ -35,6 +35,8 @@ RUN if ls /wheels/*.whl >/dev/null 2>&1; then echo --no-index; fi > /requirement
 FROM base AS todo
 COPY --from=wheels /venv/app/ /opt/kube-flask/
 COPY app/ /opt/kube-flask/src/app/
+# The page /cluster shows the verdict of `ha status`.
+COPY ha/status/ /opt/kube-flask/src/ha/status/
 RUN python3 -m compileall -q /opt/kube-flask/src /opt/kube-flask/lib
 WORKDIR /opt/kube-flask/src
 USER 999:999

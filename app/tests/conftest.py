@@ -2,7 +2,9 @@
 
 import shutil
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 from flask import Flask
@@ -13,6 +15,7 @@ from sqlalchemy.exc import ProgrammingError
 from app import create_app, db, drain
 from app.migrate import upgrade
 from app.settings import Settings
+from app.tests.fake_agents import FakeAgents
 from ha.tests.local_postgres import BINARIES, Postgres, local_postgres
 
 ENGINES = ["sqlite", "postgresql"] if BINARIES else ["sqlite"]
@@ -137,6 +140,21 @@ def stranded(standby: str) -> Iterator[FlaskClient]:
 @pytest.fixture
 def client(app: Flask) -> FlaskClient:
     return app.test_client()
+
+
+@pytest.fixture
+def agents(tmp_path: Path) -> Iterator[FakeAgents]:
+    with closing(FakeAgents(tmp_path)) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Any]:
+    # Imported here, so that the other tests start without Playwright.
+    from e2e.support.browser import chromium
+
+    with chromium() as started:
+        yield started
 
 
 @pytest.fixture

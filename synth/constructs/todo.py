@@ -15,6 +15,7 @@ from kube_flask.synth.constructs.pod import SECRETS_DIR, container_resources, po
 from kube_flask.synth.constructs.pod_disruption_budget import add_pod_disruption_budget
 from kube_flask.synth.constructs.pooler_services import host_aliases
 from kube_flask.synth.constructs.probes import http_probe
+from kube_flask.synth.constructs.rbac import INSTANCES
 from kube_flask.synth.constructs.role_secrets import first_host
 from kube_flask.synth.constructs.scheduling import anti_affinity, zone_spread
 from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
@@ -136,9 +137,11 @@ def _server(settings: Settings) -> k8s.Container:
 
 def _cluster_page(settings: Settings) -> dict[str, str]:
     """Return the environment for the page /cluster: the addresses of the agents' API and the read-only token."""
-    # List all five possible instances. The agents report how many exist, so scaling restarts no application pod.
-    names = [f"postgres-{ordinal}" for ordinal in range(5)]
-    members = (f"{settings.named(name)}={settings.host(f'{name}.postgres')}:{AGENT_PORT}" for name in names)
+    # List all possible instances. The agents report how many exist, so scaling restarts no application pod.
+    pods = [(name, name.rpartition("-")[0]) for name in INSTANCES]
+    members = (
+        f"{settings.named(pod)}={settings.host(f'{pod}.{service}')}:{AGENT_PORT}" for pod, service in pods
+    )
     return {
         "TODO_CLUSTER_MEMBERS": ",".join(members),
         "TODO_CLUSTER_POOLS": f"pgpool={settings.host('pgpool-peers')}:{AGENT_PORT}",
