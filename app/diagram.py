@@ -208,7 +208,7 @@ def _pooler(answer: Answer, names: Sequence[str]) -> Box:
     if answer.has_failed or not POD.fullmatch(name):
         return _gone("")
     if primary in names:
-        return Box(name, "pool", "", f"writes to {primary}", primary)
+        return Box(name, "pool", "", f"writes to {primary}", str(primary))
     return Box(name, "pool", "", "waiting for a primary" if primary is None else "")
 
 
