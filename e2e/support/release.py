@@ -26,12 +26,8 @@ from kube_flask.synth.settings.versions import DEFAULT
 __all__ = [
     "AS_IN_PRODUCTION",
     "COMMIT",
-    "FIFTH",
     "FIRST",
-    "FOURTH",
-    "SECOND",
     "SIXTH",
-    "THIRD",
     "git",
     "images_of",
     "load_release",
@@ -44,15 +40,7 @@ __all__ = [
 COMMIT = "0ca283a401a36c9a94c0e1eccbc625510842ccdd"
 """The commit of the latest release, the only one beside whose pods the current version must run."""
 SIXTH = "d0dc05238e27e9d389817b2629e0801c71527522"
-"""The commit of the last release that takes no rights back from a deleted role or database."""
-FIFTH = "a6a7800a04af5d445315654b5610015eb8940df9"
-"""The commit of the last release that records no owner of a lineage."""
-FOURTH = "036f29d6f55e54c4d8f48c719b4aa8b7c86ece7c"
-"""The commit of the last release whose agents have no decider."""
-THIRD = "268db31b3c5e0962ee76a8652a05e94828488bfd"
-"""The commit of the last release with the former module names of `synth` and `chaos`."""
-SECOND = "23ec6ff5db4f5ce7901897d3b88edffd3aaaebbc"
-"""The commit of the last release that cannot change its number of instances."""
+"""The commit of release 0.15.0, whose volumes and backups must still open."""
 FIRST = "21225d96ffd03f8e1a018954c9786cb1db9fc354"
 """The commit of the first release, whose stored data must still open."""
 AS_IN_PRODUCTION = ("timing=safe", "postgres.resources.cpu=1")
