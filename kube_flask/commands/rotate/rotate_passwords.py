@@ -24,7 +24,7 @@ from kube_flask.installation.pod_requests import ALL, INSTANCES, POOLERS, Pods, 
 from kube_flask.installation.role_keys import roles_with_all_keys
 from kube_flask.installation.status import site_phase
 from kube_flask.synth.client_options import TLS_KEYS
-from kube_flask.synth.constructs.create_secret import filled, new_password
+from kube_flask.synth.passwords import filled, new_password
 from kube_flask.typed import typed
 
 __all__ = ["Login", "idle_login", "login_pair", "rotate"]

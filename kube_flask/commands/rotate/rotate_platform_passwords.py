@@ -13,7 +13,7 @@ from typing import Any
 from kube_flask.base.shell import StepFailed
 from kube_flask.installation.pod_requests import ALL, INSTANCES, POOLERS, Pods, Task
 from kube_flask.synth.constructs import rotation_keys
-from kube_flask.synth.constructs.create_secret import filled, new_password
+from kube_flask.synth.passwords import filled, new_password
 from kube_flask.synth.settings.monitoring import EXPORTER
 
 __all__ = ["KEYS", "STAGES", "PlatformRotation", "changes"]

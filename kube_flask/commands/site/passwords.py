@@ -4,7 +4,7 @@ from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.commands.rotate.rotate_passwords import PREVIOUS_ROLE
 from kube_flask.commands.site.site import Site
 from kube_flask.installation.pod_requests import Pods, Secret, encoded
-from kube_flask.synth.constructs.create_secret import filled
+from kube_flask.synth.passwords import filled
 
 __all__ = ["copy", "differing"]
 
