@@ -15,7 +15,7 @@ from typing import BinaryIO
 from ha.databases.saslprep import prepare
 from ha.net.tls import SSL_REQUEST
 
-__all__ = ["ITERATIONS", "SSL_REQUEST", "challenge", "verifier_of"]
+__all__ = ["ITERATIONS", "challenge", "verifier_of"]
 
 ITERATIONS = 4096
 """The minimum that RFC 7677 allows and that Java's drivers accept."""

@@ -15,7 +15,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import cache
 
-from ha.databases.scram import SSL_REQUEST
+from ha.net.tls import SSL_REQUEST
 from ha.pgpool.move_relay import CLOSED, STARTUP_S, Destination, Relay, Stream, listen, open_stream
 from ha.pgpool.move_session import carry
 
