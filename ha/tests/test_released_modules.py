@@ -12,7 +12,9 @@ ROOT = Path(__file__).parents[2]
 RUN_IN_PODS = {
     "ha.commands.clone",
     "ha.commands.partial_restore",
+    "ha.commands.refused_pods",
     "ha.commands.rotation",
+    "ha.commands.secret_job.create_secret",
     "ha.issuer",
     "ha.net.trust_anchors",
     "ha.pgpool.move_forwarder",

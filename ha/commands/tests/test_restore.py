@@ -157,7 +157,7 @@ def test_nothing_is_done_unless_the_namespace_is_typed(agents: Agents, cluster: 
         ("latest", "20200101-000000-0000", "has no backup that is complete"),
         ("9026-12-20T14:03:00Z", "", "9026-12-20 14:03:00 UTC is in the future"),
         ("2026-12-32 14:03", "", "is not a valid time; write it as 2026-"),
-        ("5 minutes ago", "", "is not a valid time; write it as 2026-"),
+        ("5 minutes ago", "", "restore point '5 minutes ago'; a time is written as 2026-"),
         ("early", "", f"'early' is older than the first backup of {LINEAGE}, which was completed at 1970-"),
         ("", "", "the recovery target is empty"),
         (
