@@ -164,7 +164,9 @@ class Campaign:
             voters = tuple(peer for peer in self._voters(bound.record) if peer.name not in without)
             step, verdict = self._collect_votes(pending, voters, began)
             if step is Next.LEAD:
-                self._phases.stamp("won")
+                history = bound.record.history
+                previous = self._voter.owner(history[-1].epoch).name if history else ""
+                self._phases.elected("failover" if handoff is None else "switchover", previous)
                 log.info("won %s in %.2f s: %s", epoch, time.monotonic() - began, verdict.why)
                 return self.lead(epoch, pending.own, forced=forced is not None)
             self._close()

@@ -32,12 +32,18 @@ An agent closes a connection that is idle for 5 s, and a new one would cost a TL
 
 @dataclass(frozen=True)
 class Failover:
-    """One failover: its epoch, its winner, when the first write was acknowledged (Unix time), and its phases."""
+    """One failover: its epoch, its winner, when the first write was acknowledged (Unix time), and its phases.
+
+    kind: "failover" or "switchover". previous: the primary before it. Both are empty if there was no election, or if an
+    agent of release 0.16 has passed the entry on.
+    """
 
     epoch: int
     leader: str
     at: float
     seconds: Mapping[str, float]
+    kind: str = ""
+    previous: str = ""
 
     def to_json(self) -> dict[str, Any]:
         """Return this failover as an element of GET /failovers."""
@@ -48,7 +54,8 @@ class Failover:
         """Parse a failover that another agent reports. Raises ValueError if it is malformed."""
         try:
             seconds = {str(phase): float(took) for phase, took in raw["seconds"].items()}
-            failover = cls(int(raw["epoch"]), str(raw["leader"]), float(raw["at"]), seconds)
+            kind, previous = str(raw.get("kind", "")), str(raw.get("previous", ""))
+            failover = cls(int(raw["epoch"]), str(raw["leader"]), float(raw["at"]), seconds, kind, previous)
         except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
             raise ValueError(f"not a failover: {error}") from error
         if not all(map(math.isfinite, (failover.at, *seconds.values()))):
@@ -101,10 +108,10 @@ class Failovers:
         with self._lock:
             self.known, self._since = (), 0.0
 
-    def won(self, epoch: Epoch, seconds: Mapping[str, float]) -> None:
+    def won(self, epoch: Epoch, seconds: Mapping[str, float], kind: str = "", previous: str = "") -> None:
         """Add a failover that this instance has won, once its first write is acknowledged."""
         took = {phase: round(one, 3) for phase, one in seconds.items()}
-        self._merge([Failover(int(epoch), self._settings.me, round(time.time(), 3), took)])
+        self._merge([Failover(int(epoch), self._settings.me, round(time.time(), 3), took, kind, previous)])
 
     def fetch(self, peers: Iterable[Member]) -> None:
         """Fetch the peers' failovers. Errors are ignored: an unreachable peer is queried again next time."""

@@ -32,14 +32,13 @@ def durations(stamps: Mapping[str, float]) -> dict[str, float]:
 class Phases:
     """Holds the timestamps of the failover that this instance is winning, and the durations of the last one.
 
-    won: called for each completed failover.
+    won: called for each completed failover, with its durations and the arguments of `elected`.
     """
 
-    def __init__(
-        self, won: Callable[[Epoch, Mapping[str, float]], None] = lambda epoch, seconds: None
-    ) -> None:
+    def __init__(self, won: Callable[[Epoch, Mapping[str, float], str, str], None] = lambda *_: None) -> None:
         self._won = won
         self._stamps: dict[str, float] = {}
+        self._kind = self._previous = ""
         self.last: Mapping[str, float] = {}
         self.epoch: Epoch | None = None
 
@@ -53,9 +52,14 @@ class Phases:
             raise KeyError(phase)
         self._stamps[phase] = time.monotonic()
 
+    def elected(self, kind: str, previous: str) -> None:
+        """Record a won election: whether it is a "failover" or a "switchover", and the previous primary."""
+        self._kind, self._previous = kind, previous
+        self.stamp("won")
+
     def forget(self) -> None:
         """Drop the timestamps, because another instance became primary or the primary was healthy after all."""
-        self._stamps = {}
+        self._stamps, self._kind, self._previous = {}, "", ""
 
     def complete(self, epoch: Epoch) -> None:
         """Log and report the durations, once for each epoch. Called when enough standbys acknowledge commits."""
@@ -65,5 +69,5 @@ class Phases:
         self.last, self.epoch = durations(self._stamps), epoch
         rounded = {name: round(seconds, 3) for name, seconds in self.last.items()}
         log.info("phases of %s, seconds: %s", epoch, json.dumps(rounded))
-        self._won(epoch, self.last)
+        self._won(epoch, self.last, self._kind, self._previous)
         self.forget()

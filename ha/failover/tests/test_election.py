@@ -14,6 +14,7 @@ import pytest
 from ha.base.settings import Member
 from ha.base.timeouts import ELECTING_S
 from ha.failover.election import MAX_RETRY_S, RETRY_S, VoteRequests
+from ha.failover.failover_log import Failovers
 from ha.postgres.monitoring.status import NodeStatus
 from ha.quorum.record import Epoch, Position, Record
 from ha.quorum.vote import Granted, Refused, Request, Silent
@@ -226,6 +227,18 @@ def test_which_votes_win_an_election(
         "the epoch is either won or abandoned"
     )
     assert standby.control.done == (["promote 16"] if leads else [])
+
+
+@pytest.mark.parametrize("kind", ["failover", "switchover"])
+def test_the_winner_logs_the_kind_of_its_election_and_the_previous_primary(standby: World, kind: str) -> None:
+    instance = standby.instance
+    standby.others.reply = lambda name, body: {"granted": body["epoch"], "position": BEHIND}
+    epoch = instance.campaign.run("a test", handoff=FIVE if kind == "switchover" else None).epoch
+    instance.phases.stamp("led")
+    instance.phases.complete(epoch)
+    peer = Failovers(instance.settings)
+    peer.merge_json(instance.failovers.to_json())
+    assert [(entry.kind, entry.previous) for entry in peer.known] == [(kind, "postgres-2")]
 
 
 def test_a_candidate_refused_for_a_low_epoch_retries_with_a_higher_one(standby: World) -> None:
