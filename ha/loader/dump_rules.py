@@ -52,7 +52,7 @@ RULES = (
         % NAME,
     ),
     # pg_dump --clean drops objects that a new database lacks, and any pg_dump sets the parameters of its version.
-    (Treatment.IF_PRESENT, rb"DROP\s[^,]*(\(.*\))?$|SET\s+\w+\s*="),
+    (Treatment.IF_PRESENT, rb"DROP\s[^,]*(\(.*\))?$|SET\s+\w+\s*=|SELECT pg_catalog\.lo_unlink\('\d+'\)$"),
     (
         Treatment.IF_PRESENT,
         rb"ALTER\s+TABLE\s+(ONLY\s+)?%s\s+(DROP\s+CONSTRAINT\s+%s|ALTER\s+COLUMN\s+%s\s+DROP\s+DEFAULT)$"

@@ -20,10 +20,11 @@ from kube_flask.commands.deploy.command import Deployment, how_to_connect
 from kube_flask.commands.shared_options import add_build_options, build_settings
 from kube_flask.installation import choice
 from kube_flask.installation.command_line import Invocation, note
-from kube_flask.installation.installation import CONFIG_MAP, PART_OF, Installation
-from kube_flask.installation.instances import current_primary, probe_all
+from kube_flask.installation.ha_command import running_pods, usable
+from kube_flask.installation.installation import CONFIG_MAP, PART_OF, STATEFUL_SET, Installation
+from kube_flask.installation.inventory import is_ready
 from kube_flask.installation.pod_program import PodProgram
-from kube_flask.installation.pods import Pod, list_pods
+from kube_flask.installation.pods import Pod, pod_of
 from kube_flask.synth.settings import Images, Settings, presets
 from kube_flask.synth.settings.default_file import MY_YAML, settings_files
 from kube_flask.synth.settings.published_images import load_with_published_images
@@ -173,18 +174,15 @@ def _resolve(source: Invocation, at: str, timeout_s: int) -> dict[str, str]:
 
 
 def _working_pod(invocation: Invocation) -> Pod:
-    """Return the primary's pod, or else one that responds, or else one whose agent may run without PostgreSQL."""
-    instances = probe_all([pod for pod in list_pods(invocation) if pod.phase == "Running"])
-    if not instances:
+    if not (pods := running_pods(invocation)):
         raise StepFailed(f"no PostgreSQL pod runs in {invocation.installation}", invocation.command("status"))
-    return (current_primary(instances) or min(instances, key=lambda one: bool(one.error))).login.pod
+    return pod_of(pods[0], tuple(invocation.kubectl.command()))
 
 
 def _awaits_data(clone: Invocation) -> bool:
-    """Return whether all agents run and no PostgreSQL does, as after a restore that has failed."""
-    pods = [pod for pod in list_pods(clone) if not pod.is_pooler]
-    all_run = bool(pods) and all(pod.phase == "Running" for pod in pods)
-    return all_run and all(one.error for one in probe_all(pods))
+    """Return whether all agents run and no instance is ready, as after a restore that has failed."""
+    pods = clone.kubectl.get("pods", clone.installation.selector(STATEFUL_SET))["items"]
+    return bool(pods) and len(usable(pods)) == len(pods) and not any(map(is_ready, pods))
 
 
 def _confirm(clone: Installation, spoken: str) -> None:
