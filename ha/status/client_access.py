@@ -12,6 +12,8 @@ __all__ = ["Problem", "access_problems", "connections_line", "limit_warnings"]
 type Agents = Sequence[InstanceStatus | PoolerStatus]
 COMMIT_LIMIT_S = 10.0
 """Commits that wait for this long count as hanging."""
+LAG_LIMIT_BYTES = 10**9
+"""A standby that is further behind serves old data and delays a failover. The alerts have the same threshold."""
 WARN_AT = 0.8
 """The share of a connection limit from which the status warns. The alerts have the same threshold."""
 SESSIONS = "run `kube-flask sessions`"
@@ -82,7 +84,7 @@ def _checks(agents: Agents) -> Iterator[_Checked]:
 
 
 def access_problems(instances: Sequence[InstanceStatus], poolers: Sequence[PoolerStatus]) -> list[Problem]:
-    """Return why a new client cannot log in or commit."""
+    """Return why a new client cannot log in, commit, or read recent data from a standby."""
     agents: Agents = [*instances, *poolers]
     failed = [checked for checked in _checks(agents) if checked.check.cause]
     if any(through == "primary" and check.cause in (Cause.FULL, Cause.HANGS) for _, through, check in failed):
@@ -100,7 +102,13 @@ def access_problems(instances: Sequence[InstanceStatus], poolers: Sequence[Poole
     primaries = [instance for instance in instances if instance.is_primary]
     commits = filter(None, map(_why_no_commit, primaries))
     pending = [_unfinished(primary.pending) for primary in primaries if primary.pending.count]
-    return [*map(Problem, commits), *map(_problem, failed), *map(Problem, [*unchecked, *pending])]
+    behind = [
+        Problem(f"instance {replica.name} has {lag / 1e9:.1f} GB of WAL to replay", by_workload=True)
+        for primary in primaries
+        for replica in primary.replicas
+        if (lag := replica.lag_bytes or 0) > LAG_LIMIT_BYTES
+    ]
+    return [*map(Problem, commits), *map(_problem, failed), *map(Problem, [*unchecked, *pending]), *behind]
 
 
 def _problem(checked: _Checked) -> Problem:
