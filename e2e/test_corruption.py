@@ -107,7 +107,10 @@ def test_without_an_intact_copy_nothing_changes_and_the_restore_command_is_named
         lambda: kubectl(
             "exec", old.name, "--container=postgres", "--", "sh", "-c", "ha status | tr -s ' \\n' ' '"
         ),
-        lambda seen: seen.count(f"in {DATABASE}.public.pages") >= len(members) and "ha restore --at" in seen,
+        lambda seen: (
+            seen.count(f"in {DATABASE}.public.pages") >= len(members)
+            and "kube-flask restore --in-place --at" in seen
+        ),
         within=DEADLINES.served,
     )
     assert (primary(target).name, primary(target).timeline) == (old.name, old.timeline)

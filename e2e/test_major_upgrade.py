@@ -134,7 +134,7 @@ def test_the_new_image_runs_the_old_data_until_the_upgrade(platform):
     assert "raise postgres.version" in platform.ha("upgrade", "--check").stderr
     platform.roll_out()
     assert platform.wait_healthy()[0]["major"] == OLD
-    assert "run `ha upgrade`" in platform.ha("status").stdout
+    assert "run `kube-flask upgrade" in platform.ha("status").stdout
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ def migration(
         assert made.source_sql("SHOW server_version").startswith("15.")
         for heading in (DECLARE, PASSWORDS):
             made.follow(heading)
-        assert "next      ha move switch" in made.follow(WAIT)
+        assert "next      kube-flask move switch" in made.follow(WAIT)
         made.follow(POINT)
         yield made
 

@@ -72,8 +72,8 @@ def test_an_undo_brings_back_every_acknowledged_write(
         output = restore(target, kubectl, f"ha restore --at {at}")
         assert len(writers.failed()) == WRITERS
         assert writers.stored() == set()
-        [undo] = re.findall(r"To undo it: (.*)", output)
-        restore(target, kubectl, undo)
+        [undo] = re.findall(r"To undo it: kube-flask restore --in-place (.*) --namespace", output)
+        restore(target, kubectl, f"ha restore {undo}")
         measured("acknowledged", len(writers.attempts()) - WRITERS)
         assert writers.lost() == set()
     listed = re.findall(

@@ -15,8 +15,9 @@ __all__ = ["RUNBOOKS", "rules"]
 METRIC = re.compile(r"\b(kube_flask_\w+)(?:\{([^}]*)\})?")
 RUNBOOKS = "docs/how-to/troubleshooting.md"
 STATUS, SESSIONS = "kube-flask status {options}", "kube-flask sessions {options}"
+BACKUPS = "kube-flask backups {options}"
 HA = "kubectl -n {namespace} exec sts/{postgres} -c postgres -- ha"
-"""For a StatefulSet, kubectl prefers a pod that is ready."""
+"""For a person on call who lacks `kube-flask`. For a StatefulSet, kubectl prefers a pod that is ready."""
 CERTIFICATE = (
     "kubectl -n {namespace} get secret {tls_secret} -o jsonpath='{{.data.tls\\.crt}}' | base64 -d"
     " | openssl x509 -noout -enddate"
@@ -296,7 +297,7 @@ def _backups(settings: Settings) -> list[Alert]:
             "5m",
             "critical",
             "WAL is missing in the archive: writes since the gap cannot be restored until the next backup completes",
-            f"{HA} backups",
+            BACKUPS,
         ),
         Alert(
             "NoBackup",
@@ -319,7 +320,7 @@ def _backups(settings: Settings) -> list[Alert]:
             "1h",
             "warning",
             f"Point-in-time recovery does not cover the last {backup.keep_d} days",
-            f"{HA} backups",
+            BACKUPS,
         ),
         *([untested] if backup.test_every_d else []),
     ]

@@ -79,7 +79,7 @@ HEALTH = (
     (
         Panel(
             "Primary",
-            "The instance that accepts writes. If there is none, or two, run `ha status` for the reason.",
+            "The instance that accepts writes. If there is none, or two, run `kube-flask status` for the reason.",
             {"{{pod}}": f'{IS_PRIMARY} == 1 or on () label_replace(vector(0), "pod", "none", "", "")'},
             "stat",
             colors={0: RED, 1: GREEN},
@@ -116,7 +116,7 @@ HEALTH = (
         ),
         Panel(
             "Settings not applied",
-            "Database and role settings that could not be applied. `ha status` lists them.",
+            "Database and role settings that could not be applied. `kube-flask status` lists them.",
             {"settings": "count(group by (what) (kube_flask_undone)) or 0 * count(kube_flask_epoch)"},
             "stat",
             colors={0: GREEN, 1: ORANGE},
@@ -209,7 +209,7 @@ LOAD = (
         ),
         Panel(
             "New clients are served",
-            "Whether a new login works, at the primary and through every pooler. If not, `ha status` says why.",
+            "Whether a new login works, at the primary and through every pooler. If not, `kube-flask status` says why.",
             {"{{through}}": "min by (through) (kube_flask_serves_clients)"},
             "state-timeline",
             words={0: ("no", RED), 1: ("yes", GREEN)},

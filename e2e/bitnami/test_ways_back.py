@@ -1,5 +1,7 @@
 """Each way back in migration/steps.md, under an application that writes all the time."""
 
+import re
+
 import pytest
 
 from e2e.bitnami.conftest import Prepare
@@ -56,7 +58,7 @@ def test_back_before_the_switch(prepare: Prepare) -> None:
     [block] = migration.blocks("2")
     with migration.step("stop-pgpool"):
         # The move cannot switch without the restart.
-        migration.run(block[: block.index("ha move restart")] + "ha move")
+        migration.run(re.sub(r"kube-flask move restart(.*)(?s:.*)", r"kube-flask move\1", block))
     go_back(migration, 2)
     assert migration.status()["phase"] == "stopped"
     go_back(migration, 1)

@@ -81,7 +81,7 @@ def only_postgres_2(user):
         kubectl("delete", "pod", "postgres-0", "postgres-1", "--grace-period=1")
         eventually(
             lambda: user.installation.shell("postgres-2", "ha status"),
-            lambda status: "ha unlock" in status,
+            lambda status: "kube-flask unlock" in status,
             within=DEADLINES.healthy,
         )
         yield

@@ -35,8 +35,8 @@ CAUSES: tuple[tuple[str, str, dict[str, str]], ...] = (
         "is full",
         {
             "volume": "enlarge it (kubectl edit pvc store-backup-0, which is store-NAME-backup-0 with the setting "
-            "name), or delete an old lineage with `ha backups --forget`",
-            "": "enlarge it or its quota, or delete an old lineage with `ha backups --forget`",
+            "name), or delete an old lineage with `kube-flask backups --forget`",
+            "": "enlarge it or its quota, or delete an old lineage with `kube-flask backups --forget`",
         },
     ),
     (

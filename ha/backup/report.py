@@ -78,15 +78,15 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
     if (left := status.get("not_continued")) and not messages:
         messages.append(
             f"backups go to the new lineage {status['lineage']}, because this data does not continue "
-            f"{left['lineage']}: {left['why']}. `ha restore --at latest --lineage {left['lineage']}` returns to that"
-            + when
+            f"{left['lineage']}: {left['why']}. "
+            f"`kube-flask restore --in-place --at latest --lineage {left['lineage']}` returns to that" + when
         )
     if status["error"]:
         messages.append(f"backups: {status['error']}")
     if skipped := status["left_behind"]:
         messages.append(
             f"this cluster lacks the data in the backups of {', '.join(skipped)}: "
-            f"if that is a mistake, run `ha restore --at latest --lineage {skipped[-1]}`{when}"
+            f"if that is a mistake, run `kube-flask restore --in-place --at latest --lineage {skipped[-1]}`{when}"
         )
     if status["broken"]:
         messages.append(
@@ -103,7 +103,7 @@ def warnings(nodes: Iterable[Mapping[str, Any]], settings: Backup, now: float) -
     if settings.on and (full := status["last_full"]) and now - full > 2 * settings.full_every_d * DAY_S:
         messages.append(
             f"the last full backup is {age(now - full)} old, and no later backup or WAL can expire: "
-            "run `ha backup --full --wait`, and avoid switchovers until it ends"
+            "run `kube-flask backup --full --wait`, and avoid switchovers until it ends"
         )
     messages += _retention_warnings(status, now)
     untested_s = _untested_s(status, now)
@@ -133,7 +133,7 @@ def _retention_warnings(status: BackupStatus, now: float) -> Iterator[str]:
         )
         yield (
             f"point-in-time recovery covers {covered}, and backup.keep_d is {status['keep_d']}: "
-            "run `ha backups` (runbook RecoveryWindowShort)"
+            "run `kube-flask backups` (runbook RecoveryWindowShort)"
         )
 
 

@@ -147,7 +147,7 @@ def current(histories: Sequence[History], installation: str) -> str:
     if len(last) > 1:
         raise NoCurrentLineage(
             f"several lineages could be the current one: {'; '.join(map(str, last))}. "
-            "Name one, with `ha restore --at latest --lineage` or with the setting restore.lineage"
+            "Name one, with `kube-flask restore --in-place --at latest --lineage` or with the setting restore.lineage"
         )
     return last[0].lineage
 

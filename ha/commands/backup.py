@@ -60,16 +60,16 @@ def backup(settings: Settings, *, full: bool, wait: bool = False, name: str | No
                     partial(_check_name, settings, name) if name else lambda label: "",
                 )
             except KeyboardInterrupt:
-                goes_on = "a backup that was requested goes on, and `ha backups` lists it when it is complete"
+                goes_on = "a backup that was requested goes on, and `kube-flask backups` lists it when it is complete"
                 _refused("backup", f"stopped waiting; {goes_on}")
                 return INTERRUPTED
     if (primary := _primary(settings)) is None:
-        return _refused("backup", "no instance is primary; see `ha status`")
+        return _refused("backup", "no instance is primary; see `kube-flask status`")
     if why := request_backup(settings, primary["name"], full=full):
         return _refused("backup", why)
     print(
         f"ha backup: {primary['name']} is taking a backup, which does not exist yet; "
-        "`ha backups` shows it when it is complete, and `ha backup --wait` waits for a backup"
+        "`kube-flask backups` shows it when it is complete, and `kube-flask backup --wait` waits for a backup"
     )
     return 0
 
@@ -103,7 +103,7 @@ def request_backup(settings: Settings, primary: str, *, full: bool, name: str | 
     try:
         answer = call("POST", settings, settings.member(primary).host, "backup", LIMIT_S, order=order)
     except RequestError as error:
-        return f"{primary} did not respond ({type(error).__name__}); see `ha status`"
+        return f"{primary} did not respond ({type(error).__name__}); see `kube-flask status`"
     return "" if answer.ok else answer.text.strip()
 
 
@@ -177,7 +177,7 @@ def forget(settings: Settings, lineage: str, prompt: Callable[[str], str] = ask,
     tool = reader(settings)
     try:
         if (stanza := next((one for one in tool.stanzas() if one.lineage == lineage), None)) is None:
-            return _refused("backups", f"there is no lineage {lineage}; `ha backups` lists them")
+            return _refused("backups", f"there is no lineage {lineage}; `kube-flask backups` lists them")
         if refusal := why_not_deletable(nodes, stanza):
             return _refused("backups", f"{lineage} was not deleted: {refusal}")
         print(f"All backups and WAL of {lineage} will be deleted. It can then no longer be restored.")

@@ -98,7 +98,7 @@ def wait_for_backup(
             print(line, file=sys.stderr if progress.code else sys.stdout)
             return progress.code
         if now - moved_at > PATIENCE_S or now - began > LIMIT_S:
-            print(f"{line}; gave up waiting, see `ha status`", file=sys.stderr)
+            print(f"{line}; gave up waiting, see `kube-flask status`", file=sys.stderr)
             return 1
         if progress.text != shown or now - shown_at >= REPORT_S:
             shown, shown_at = progress.text, now

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout
 
+from ha.backup import named_backups
 from ha.backup.lineage import began, recorded
 from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import RecoveryPoint, parse_point
@@ -59,13 +60,14 @@ def resolve(settings: Settings, at: str) -> dict[str, str]:
     refusals = []
     for lineage in lineages_for(wanted, [*sorted(tool.stanza(own).continues), own]):
         try:
-            find_backups(tool, lineage, wanted, archive_all if lineage == own else str, _say, search_all=True)
+            target = named_backups.resolve(tool.stanza(lineage), wanted)
+            find_backups(tool, lineage, target, archive_all if lineage == own else str, _say, search_all=True)
         except RestoreRefused as refusal:
             refusals.append(refusal)
         else:
-            return {"lineage": lineage, "at": str(wanted), "spoken": wanted.spoken, "note": wanted.note}
+            return {"lineage": lineage, "at": str(target), "spoken": target.spoken, "note": target.note}
     # `kube-flask clone` has no option --lineage.
-    raise RestoreRefused(str(refusals[0]).partition("; `ha backups` lists other lineages")[0])
+    raise RestoreRefused(str(refusals[0]).partition("; `kube-flask backups` lists other lineages")[0])
 
 
 def refresh(settings: Settings, lineage: str, at: str) -> int:

@@ -36,5 +36,5 @@ def why_not_confirmed(settings: Settings, prompt: Callable[[str], str], *, yes: 
             f"This is the namespace {settings.namespace}. Type {settings.namespace} to continue: "
         ).strip()
     except (EOFError, OSError):
-        return "nothing was done: confirmation needs input; run this in a terminal (kubectl exec -it), or with --yes"
+        return "nothing was done: confirmation needs input; run this in a terminal, or with --yes"
     return None if typed and typed == settings.namespace else "nothing was done"

@@ -61,7 +61,7 @@ def move(
                 if action
                 else "the move goes on"
             )
-            _fail(f"stopped waiting; {what}: see `ha move`")
+            _fail(f"stopped waiting; {what}: see `kube-flask move`")
             return INTERRUPTED
 
 
@@ -148,21 +148,23 @@ def _pause_lines(status: Status) -> Iterator[str]:
 def _next(status: Status) -> str:
     if status.get("source_reopened"):
         return (
-            "ha move reopen --without-copy; to move again, empty the databases here and run `ha move start`"
+            "kube-flask move reopen --without-copy; to move again, "
+            "empty the databases here and run `kube-flask move start`"
         )
     if status.get("failed_reopen"):
-        return "ha move reopen, after fixing the above"
+        return "kube-flask move reopen, after fixing the above"
     if status["finished"] and status["phase"] == "switched":
         return "remove `move` from the settings, and apply them"
     if status["finished"]:
         return (
-            "point the applications at the source and remove `move` from the settings, or run `ha move start`"
+            "point the applications at the source and remove `move` from the settings, "
+            "or run `kube-flask move start`"
         )
     if _awaits_restart(status):
-        return "ha move restart, once the applications connect only through the pooler pods"
+        return "kube-flask move restart, once the applications connect only through the pooler pods"
     if _awaits_operator(status):
-        return "ha move switch"
-    return "ha move --wait" + (", after fixing the above" if status["blockers"] else "")
+        return "kube-flask move switch"
+    return "kube-flask move --wait" + (", after fixing the above" if status["blockers"] else "")
 
 
 def _awaits_restart(status: Status) -> bool:
@@ -240,11 +242,13 @@ def _request(settings: Settings, method: str, timeout_s: float, order: Any = Non
     """Return the primary's response, or an error message."""
     primary = primary_among([dict(node) for node in collect(settings).nodes])
     if primary is None:
-        return "no instance is primary; see `ha status`"
+        return "no instance is primary; see `kube-flask status`"
     try:
         return call(method, settings, settings.member(primary).host, "move", timeout_s, order)
     except RequestError as error:
-        return f"{primary} did not respond ({type(error).__name__}); `ha move` shows what has happened"
+        return (
+            f"{primary} did not respond ({type(error).__name__}); `kube-flask move` shows what has happened"
+        )
 
 
 def _printable(text: str) -> str:

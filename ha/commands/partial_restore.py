@@ -55,7 +55,7 @@ EXPORT = EntryPoint("a restore's scratch pod", Kind.RESTORE_JOB, lambda pod: ADV
 def _primary(settings: Settings, request: Request) -> None:
     """Print the primary's name."""
     if (primary := primary_among([dict(node) for node in collect(settings).nodes])) is None:
-        raise Refused("no instance is primary; see `ha status`")
+        raise Refused("no instance is primary; see `kube-flask status`")
     print(primary)
 
 
@@ -66,7 +66,7 @@ def _plan(settings: Settings, request: Request) -> None:
     status = backup_status(collect(settings).nodes)
     present = str(status["lineage"]) if status else ""
     if not (lineage := request.lineage or present):
-        raise Refused("no primary reports a backup lineage; see `ha status`")
+        raise Refused("no primary reports a backup lineage; see `kube-flask status`")
 
     wanted = resolve(tool.stanza(lineage), wanted)
 

@@ -23,7 +23,7 @@ def reconnect(settings: Settings, database: str | None) -> int:
     settings.secrets.require("read_token")
     pools = sorted(pool_addresses(settings))
     if not pools:
-        print("ha reconnect: no pooler pod was found; see `ha status`", file=sys.stderr)
+        print("ha reconnect: no pooler pod was found; see `kube-flask status`", file=sys.stderr)
         return 1
     with ThreadPoolExecutor(len(pools)) as threads:
         results = list(threads.map(lambda pool: _request(settings, pool, database), pools))
@@ -44,7 +44,7 @@ def _request(settings: Settings, pool: str, database: str | None) -> tuple[bool,
             return False, answer.text.strip()
         names = answer.json()["recycled"]
     except RequestError as error:
-        return False, f"no response ({type(error).__name__}); see `ha status`"
+        return False, f"no response ({type(error).__name__}); see `kube-flask status`"
     if names:
         return True, f"recycled the server connections to {', '.join(names)}"
     return True, f"no server connections to {'any database' if database is None else repr(database)}"

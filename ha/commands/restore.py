@@ -22,6 +22,7 @@ from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.restore.wal_gaps import Gap, WalGaps
 from ha.backup.succession import CURRENT, current, installation_of, newer_data_warning
 from ha.backup.wal_archiving.catch_up import catch_up
+from ha.base.names import installation_options
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.commands.backup import reader
@@ -103,6 +104,7 @@ def _confirm_target(
         raise RestoreRefused(why)
     is_archived = settings.backup.on and any(node.get("whole") for node in nodes)
     undo = _undo(tool, own, is_restored=name == own and str(wanted) == "latest") if is_archived else None
+    undo = undo and replace(undo, options=installation_options(settings))
     say(_warning(settings.namespace, name, wanted))
     if name != present and (warning := newer_data_warning(tool.histories(), name)):
         say(f"\n{warning}\n")
@@ -135,7 +137,7 @@ def _instances_to_restore(settings: Settings) -> list[dict[str, Any]]:
     if phase(nodes) == "standby":
         raise RestoreRefused("this site is not the active one")
     if upgrading := [node["name"] for node in nodes if node.get("upgrading")]:
-        raise RestoreRefused(f"{upgrading[0]} is upgrading; see `ha status`")
+        raise RestoreRefused(f"{upgrading[0]} is upgrading; see `kube-flask status`")
     return nodes
 
 
@@ -200,7 +202,7 @@ def find_backups(
     if isinstance(chosen, str):
         late = f"; the latest WAL is not archived: {why}" if why else ""
         has_others = any(stanza.backups and stanza.lineage != lineage for stanza in tool.stanzas())
-        others = "; `ha backups` lists other lineages to try with --lineage" if has_others else ""
+        others = "; `kube-flask backups` lists other lineages to try with --lineage" if has_others else ""
         raise RestoreRefused(f"{chosen}{late}{others}")
     if str(wanted) == "latest" and (gap := _listed_gap(tool, lineage)):
         # Parallel uploads leave gaps for a moment, so only one that outlasts them counts.
@@ -253,7 +255,8 @@ def _warning(namespace: str, lineage: str, wanted: RecoveryPoint) -> str:
     return (
         f"{note}All databases in the namespace {namespace} will be as they were {when}, "
         f"from the backups of {lineage}.\n"
-        "Later writes will be lost. Each instance keeps its current data until `ha restore --done`, so it needs disk\n"
+        "Later writes will be lost. Each instance keeps its current data until `kube-flask restore --done`, "
+        "so it needs disk\n"
         "space for both copies. The databases are unavailable until the restore is complete."
     )
 

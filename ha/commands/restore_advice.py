@@ -56,7 +56,7 @@ def _verdict(
         return (
             f"{me.name} has every commit of the WAL archive, the last {last}. A restore would not lose less."
         )
-    command = f"`ha restore --at latest --lineage {lineage}`"
+    command = f"`kube-flask restore --in-place --at latest --lineage {lineage}`"
     how = f"{without_instances(settings, absent)} With all instances back, run" if absent else "Instead, run"
     return (
         f"The WAL archive is AHEAD of {me.name}, which ends at {me.position}: its last commit is {last}. "

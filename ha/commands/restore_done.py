@@ -19,7 +19,7 @@ __all__ = ["done", "why_unfinished"]
 
 Listing = Mapping[str, list[dict[str, Any]]]
 """The directories by instance."""
-AGAIN = "run this again when `ha status` is healthy"
+AGAIN = "run this again when `kube-flask status` is healthy"
 
 
 def done(settings: Settings, prompt: Callable[[str], str] = ask, *, yes: bool = False) -> int:
@@ -74,7 +74,7 @@ def _delete(settings: Settings, listing: Listing, confirm: Callable[[], str | No
 
     with interrupts_noted("ha restore: the deletion has begun, and goes on"), ThreadPoolExecutor() as threads:
         if failures := [failure for each in threads.map(send, listing) for failure in each]:
-            return refused(f"{'; '.join(failures)}; `ha status` lists the data that is left")
+            return refused(f"{'; '.join(failures)}; `kube-flask status` lists the data that is left")
         say(f"ha restore: the set-aside data was deleted on {', '.join(listing)}")
     return 0
 

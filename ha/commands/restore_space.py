@@ -65,7 +65,7 @@ def _wait(settings: Settings, needed: int, nodes: Nodes) -> str:
             return found[0]
         if time.monotonic() > deadline:
             names = ", ".join(node["name"] for node in short)
-            return f"{names} did not get the space in {RESIZE_S / 60:.0f} minutes; see `ha status`"
+            return f"{names} did not get the space in {RESIZE_S / 60:.0f} minutes; see `kube-flask status`"
         time.sleep(POLL_S)
         nodes = affected_instances(settings)
     return ""

@@ -135,7 +135,7 @@ def _release(settings: Settings, instances: Sequence[Member]) -> str:
     """Let the instances start again, and return a clause that says so."""
     failures = send_step(settings, instances, {"step": "release"})
     late = f" within {HOLD_S:.0f} s ({'; '.join(failures)})" if failures else ""
-    return f"no data was changed, and the instances start again{late}: see `ha status`"
+    return f"no data was changed, and the instances start again{late}: see `kube-flask status`"
 
 
 def _begin(settings: Settings, instances: Sequence[Member], target: Mapping[str, str]) -> int:
@@ -146,7 +146,9 @@ def _begin(settings: Settings, instances: Sequence[Member], target: Mapping[str,
         return refused(
             f"only some instances started the restore: {'; '.join(failures)}; run the same command again"
         )
-    say(f"ha restore: started; `ha status` shows its progress, and the log of {first.name} the WAL replay")
+    say(
+        f"ha restore: started; `kube-flask status` shows its progress, and the log of {first.name} the WAL replay"
+    )
     return 0
 
 

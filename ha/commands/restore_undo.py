@@ -17,7 +17,7 @@ from ha.quorum.record import NEVER, Record, memory_from_json
 
 __all__ = ["Undo", "last_primary", "why_not_archivable"]
 
-KEPT = "only in the data that the instances set aside, until `ha restore --done`"
+KEPT = "only in the data that the instances set aside, until `kube-flask restore --done`"
 
 
 @dataclass(frozen=True)
@@ -25,16 +25,18 @@ class Undo:
     """The lineage of the present data, and a time up to which it is archived; None if it has no complete backup.
 
     is_restored: the recovery target is this lineage's `latest`, so the restore lacks what an undo lacks.
+    options: those with which `kube-flask` selects this installation.
     """
 
     lineage: str
     archived_to: datetime | None
     is_restored: bool = False
+    options: str = ""
 
     @property
     def command(self) -> str:
         """The command that undoes the restore."""
-        return f"ha restore --at latest --lineage {self.lineage}"
+        return f"kube-flask restore --in-place --at latest --lineage {self.lineage}{self.options}"
 
     def warning(self, why: str, *, is_certain: bool = True) -> str:
         """Return what an undo lacks if the rest of the WAL is not archived for this reason."""

@@ -28,7 +28,7 @@ def wait_for_restore(settings: Settings) -> int:
     try:
         return _wait(settings)
     except KeyboardInterrupt:
-        refused("stopped waiting; the restore goes on: see `ha status`")
+        refused("stopped waiting; the restore goes on: see `kube-flask status`")
         return INTERRUPTED
 
 
@@ -43,7 +43,9 @@ def _wait(settings: Settings) -> int:
             say(f"ha restore: complete after {now - began:.0f} s")
             for problem in report.why:
                 say(f"Not healthy yet: {problem}")
-            say("Check your data. Then delete the data from before the restore with `ha restore --done`.")
+            say(
+                "Check your data. Then delete the data from before the restore with `kube-flask restore --done`."
+            )
             return 0
         if now - unfailed_at > FAILING_S:
             return refused(

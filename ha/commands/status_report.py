@@ -95,7 +95,14 @@ class Report:
         """Return the messages with commands that select this installation."""
         command = f"kubectl -n {self.namespace} " if self.namespace else "kubectl "
         completed = (WITHOUT_NAMESPACE.sub(command, message) for message in messages)
-        return [WITHOUT_INSTALLATION.sub(lambda found: found[0] + self.options, text) for text in completed]
+        return [WITHOUT_INSTALLATION.sub(self._with_options, text) for text in completed]
+
+    def _with_options(self, command: re.Match[str]) -> str:
+        # In `kube-flask backup`, --name is the backup's.
+        is_backup = command[0].split()[1] == "backup"
+        return command[0] + (
+            self.options.replace(" --name ", " --installation ") if is_backup else self.options
+        )
 
     def to_json(self) -> dict[str, Any]:
         """Return the output of `--json`."""

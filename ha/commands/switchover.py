@@ -33,14 +33,16 @@ def switchover(settings: Settings, wanted: str | None) -> int:
             primary = primary_among([dict(node) for node in collect(settings).nodes])
             return _request(settings, primary, wanted)
         except KeyboardInterrupt:
-            goes_on = f"stopped waiting; a switchover that {primary} has begun goes on: see `ha status`"
+            goes_on = (
+                f"stopped waiting; a switchover that {primary} has begun goes on: see `kube-flask status`"
+            )
             say(f"ha switchover: {goes_on if primary else 'interrupted; nothing was done'}", is_error=True)
             return INTERRUPTED
 
 
 def _request(settings: Settings, primary: str | None, wanted: str | None) -> int:
     if primary is None:
-        print("ha switchover: no instance is primary; see `ha status`", file=sys.stderr)
+        print("ha switchover: no instance is primary; see `kube-flask status`", file=sys.stderr)
         return 1
     if wanted == primary:
         print(f"ha switchover: {wanted} is primary already; nothing was done")
@@ -51,7 +53,7 @@ def _request(settings: Settings, primary: str | None, wanted: str | None) -> int
         answer = call("POST", settings, host, "switchover", CHECKPOINTS_S + LIMIT_S, order={"to": wanted})
     except RequestError as error:
         print(
-            f"ha switchover: {primary} did not respond ({type(error).__name__}); see `ha status`",
+            f"ha switchover: {primary} did not respond ({type(error).__name__}); see `kube-flask status`",
             file=sys.stderr,
         )
         return 1

@@ -102,10 +102,12 @@ def _force(settings: Settings, by: Unlock, without: Sequence[str]) -> int:
     try:
         answer = call("POST", settings, "127.0.0.1", "unlock", LIMIT_S, order)
     except KeyboardInterrupt:
-        _refused(f"stopped waiting; a promotion that {settings.me} has begun goes on: see `ha status`")
+        _refused(
+            f"stopped waiting; a promotion that {settings.me} has begun goes on: see `kube-flask status`"
+        )
         return INTERRUPTED
     except RequestError as error:
-        return _refused(f"the local agent did not respond ({type(error).__name__}); see `ha status`")
+        return _refused(f"the local agent did not respond ({type(error).__name__}); see `kube-flask status`")
     if not answer.ok:
         return _refused(answer.text.strip())
     say(f"ha unlock: {answer.text.strip()}")

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from ha.backup.report import backup_status
+from ha.base.names import installation_options
 from ha.base.settings import Settings
 from ha.commands.confirm import ask, why_not_confirmed
 from ha.commands.interrupts import interruptible, interrupts_noted, say
@@ -42,14 +43,14 @@ def upgrade(
         try:
             nodes = [dict(node) for node in collect(settings).nodes]
             if (primary := primary_among(nodes)) is None:
-                return _failed("no instance is primary; see `ha status`")
+                return _failed("no instance is primary; see `kube-flask status`")
             plan = _check(settings, primary, waivers)
             say("\n".join([*_findings(plan), _description(plan)]))
             if check:
                 options = "".join(
                     f" --{name.replace('_', '-')}" for name, is_set in waivers.items() if is_set
                 )
-                say(f"The check has passed. Next: ha upgrade{options}")
+                say(f"The check has passed. Next: kube-flask upgrade{options}")
                 return 0
             if why := why_not_confirmed(settings, prompt, yes=yes):
                 return _failed(why)
@@ -69,13 +70,14 @@ def _check(settings: Settings, primary: str, waivers: Mapping[str, bool]) -> Map
         return _follow(settings, primary, {**waivers, "is_confirmed": False})
     except KeyboardInterrupt:
         raise Failed(
-            f"stopped waiting; the check goes on in {primary}, which accepts `ha upgrade` again when it has ended"
+            f"stopped waiting; the check goes on in {primary}, "
+            "which accepts `kube-flask upgrade` again when it has ended"
         ) from None
 
 
 def _findings(plan: Mapping[str, Any]) -> list[str]:
     """Return the lines about what the upgrade leaves to do. An agent of release 0.16 reports no indexes or notes."""
-    lines = [f"pg_upgrade warns: {warning}" for warning in plan["warnings"]]
+    lines = [f"pg_upgrade warns: {warning}" for warning in plan.get("warnings", ())]
     if indexes := plan.get("indexes"):
         lines += [
             f"PostgreSQL {plan['to']} treats some text differently, so the upgrade rebuilds these indexes. "
@@ -111,9 +113,11 @@ def _carry_out(
     try:
         result = _follow(settings, primary, {**waivers, "is_confirmed": True})
     except Failed as error:
-        return _failed(f"{error}\nNo acknowledged write is lost. `ha status` shows which version is running.")
+        return _failed(
+            f"{error}\nNo acknowledged write is lost. `kube-flask status` shows which version is running."
+        )
     except KeyboardInterrupt:
-        return _failed(f"the upgrade continues on {primary}; `ha status` shows its progress")
+        return _failed(f"the upgrade continues on {primary}; `kube-flask status` shows its progress")
     say(
         f"Upgraded: {primary} is primary on PostgreSQL {plan['to']}. Clients waited {result['waited_s']:.1f} s."
     )
@@ -122,10 +126,13 @@ def _carry_out(
             "A full backup follows, in a new lineage. Once it is complete, a restore takes that one by default."
         )
     if lineage and has_backup:
-        say(f"The way back to {plan['from']}: ha restore --at latest --lineage {lineage}")
+        back = (
+            f"kube-flask restore --in-place --at latest --lineage {lineage}{installation_options(settings)}"
+        )
+        say(f"The way back to {plan['from']}: {back}")
     for note in result["notes"]:
         say(f"To do: {note}")
-    say("Next: ha status")
+    say("Next: kube-flask status")
     return 0
 
 

@@ -31,7 +31,7 @@ SUSPENDED = "automatic repair is suspended"
 """Do not reword this: agents search for it in each other's notes, so that they do not wait for such an instance."""
 NO_INTACT_COPY = (
     "no instance has an intact copy, so nothing is changed: if there is a backup, restore it with "
-    "`ha restore --at TIME`, or one table with `kube-flask restore --table NAME --at TIME`"
+    "`kube-flask restore --in-place --at TIME`, or one table with `kube-flask restore --table NAME --at TIME`"
 )
 
 

@@ -129,7 +129,9 @@ class Clone:
             f"{source}: {'corrupt pages' if is_corrupt_source(error) else error}"
             for source, error in failed.items()
         )
-        raise NoIntactSource(f"there is no intact source ({'; '.join(reasons)}): see `ha restore --help`")
+        raise NoIntactSource(
+            f"there is no intact source ({'; '.join(reasons)}): see `kube-flask restore --help`"
+        )
 
     def _copy(self, source: str) -> None:
         """Copy a source and verify the copy. Only a replay tells a corrupt page from one copied during a write."""

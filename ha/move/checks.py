@@ -167,7 +167,7 @@ def _replication(facts: ServerFacts) -> Iterator[str]:
         yield (
             f"the source has wal_level = {facts.wal_level}. Set it to logical and restart the source"
             " (RDS: rds.logical_replication = 1), or set move.pause. Do not restart the pods of Bitnami's chart, which"
-            " can leave two primaries; with a superuser in move.from, `ha move restart` does it safely"
+            " can leave two primaries; with a superuser in move.from, `kube-flask move restart` does it safely"
         )
     elif facts.replication_refusal:
         yield (

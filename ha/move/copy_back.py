@@ -30,7 +30,8 @@ from ha.move.target import Target
 __all__ = ["STANDBYS_S", "WITH_A_DUMP", "CopyBack", "fingerprints"]
 
 WITH_A_DUMP = (
-    "Go back with a dump (docs/how-to/move.md), or leave them here with `ha move reopen --without-copy`"
+    "Go back with a dump (docs/how-to/move.md), "
+    "or leave them here with `kube-flask move reopen --without-copy`"
 )
 STANDBYS_S = 600.0
 """The time in which the source's standbys must have the copied rows, so that its failover cannot lose them."""

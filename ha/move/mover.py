@@ -162,7 +162,7 @@ class Mover:
         is_locked = self._lock.acquire(timeout=STEP_S)
         memory.is_stop_requested = False
         if not is_locked:
-            raise MoveError("the previous step is still running; see `ha move`")
+            raise MoveError("the previous step is still running; see `kube-flask move`")
         try:
             return run_command(self._move, action, disconnect=disconnect, copies=copies)
         finally:

@@ -105,7 +105,8 @@ class Pause:
                 raise MoveError("the primary has changed")
             if time.monotonic() > deadline:
                 raise MoveError(
-                    f"the copy took over {self._limit_s:.0f} s, far longer than the trial; `ha move start` repeats that"
+                    f"the copy took over {self._limit_s:.0f} s, far longer than the trial; "
+                    "`kube-flask move start` repeats that"
                 )
         lock.renew()
         if job.error:

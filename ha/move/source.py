@@ -152,7 +152,9 @@ class SeveralPrimaries(MoveError):
 
     def __init__(self, primaries: Sequence[Source]) -> None:
         addresses = ", ".join(one.address for one in primaries)
-        super().__init__(f"the source has several primaries ({addresses}); restart none, and see `ha move`")
+        super().__init__(
+            f"the source has several primaries ({addresses}); restart none, and see `kube-flask move`"
+        )
         self.primaries = primaries
 
 

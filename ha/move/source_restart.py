@@ -37,7 +37,8 @@ ANSWER_S = 2.0
 GIVE_UP_S = 600.0
 """Failover is turned on again without an instance that has not answered for this long, once another one answers."""
 MAY_BE_PAUSED = (
-    "the source's automatic failover may still be off, because an instance did not answer after `ha move restart`; see"
+    "the source's automatic failover may still be off, "
+    "because an instance did not answer after `kube-flask move restart`; see"
     " docs/how-to/move.md#turn-the-sources-failover-on-by-hand"
 )
 PARAMETERS = "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size') <> '-1'"
@@ -118,7 +119,7 @@ def restart(move: Context, *, disconnect: bool) -> str:
         name, down_s = _restart_primary(move, source)
     except ERRORS as error:
         raise MoveError(
-            f"the restart has failed ({brief(error)}); repeat the command when `ha move` shows no obstacle"
+            f"the restart has failed ({brief(error)}); repeat the command when `kube-flask move` shows no obstacle"
         ) from error
     return f"restarted PostgreSQL on {name} in {down_s:.1f} s, without a failover{limit}"
 

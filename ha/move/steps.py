@@ -26,15 +26,18 @@ log = logging.getLogger("ha.move")
 RETRY_S, RETRY_MAX_S = 15.0, 3600.0
 """The back-off after a failed copy, because each copy is a load on the source."""
 RESTORED_BEFORE_THE_CLEANUP = (
-    "the state of the move is from a backup or from before `ha unlock`, so the source is left as it is. Drop any"
+    "the state of the move is from a backup or from before `kube-flask unlock`, so the source is left as it is. "
+    "Drop any"
     " replication slot there that starts with {}, and remove `move` from the settings"
 )
 RESTORED_ON_THE_WAY_BACK = (
-    "the state of the move is from a backup or from before `ha unlock`, in the middle of `ha move reopen`. Run that"
+    "the state of the move is from a backup or from before `kube-flask unlock`, "
+    "in the middle of `kube-flask move reopen`. Run that"
     " command again"
 )
 RESTORED_BEFORE_THE_WAY_BACK = (
-    "the source is open, and the data here is from a backup or from before `ha unlock`, so the roles were closed here."
+    "the source is open, and the data here is from a backup or from before `kube-flask unlock`, "
+    "so the roles were closed here."
     " To use this data instead of the source's, give them NOLOGIN on the source, and then LOGIN here"
 )
 BOTH_SIDES = "these roles can log in on the source again, so BOTH sides accept writes: {}"
@@ -102,7 +105,9 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
     """Run the checks, and start the copy if nothing blocks it."""
     memory, declared = move.memory, move.platform.declared()
     if state.databases != move.config["databases"] or not state.databases.keys() <= declared.databases.keys():
-        return ["the databases in the settings have changed; run `ha move stop` to begin with the new ones"]
+        return [
+            "the databases in the settings have changed; run `kube-flask move stop` to begin with the new ones"
+        ]
     source, state = move.locate(scope, state)
     if source.major < OLDEST_WITH_PAUSE:
         return [
@@ -141,7 +146,7 @@ def _check(move: Context, scope: Scope, state: State) -> list[str]:
 def _why_foreign(move: Context, scope: Scope, owners: dict[str, str]) -> list[str]:
     """Each new copy drops its databases, so a role with CREATEDB can take a name before the agent has noticed."""
     return [
-        f"the database {name} belongs to {found} here, instead of {owners[name]}; see `ha status`"
+        f"the database {name} belongs to {found} here, instead of {owners[name]}; see `kube-flask status`"
         for name, found in move.target.owners(scope, owners).items()
         if found != owners[name]
     ]
@@ -151,7 +156,7 @@ def _create_owners(scope: Scope, source: Source, logins: dict[str, tuple[str, st
     """Create these roles on the source. The next step checks again, and then starts the copy."""
     for role, (password, database) in logins.items():
         if not password:
-            return [f"waiting for the password of the role {role}; see `ha status`"]
+            return [f"waiting for the password of the role {role}; see `kube-flask status`"]
         create_owner(source.admin(scope, database), source, role, password)
         log.info("move: created the role %s on the source, as a member of %s", role, source.user)
     return []
@@ -185,7 +190,7 @@ def _follow(move: Context, scope: Scope, state: State) -> list[str]:
     memory.notes = list(dict.fromkeys([*memory.notes, *replica.notes]))
     replica.follow(scope)
     if replica.job and not replica.is_busy and replica.job.error:
-        return [f"the comparison failed ({replica.job.error}); run `ha move compare`"]
+        return [f"the comparison failed ({replica.job.error}); run `kube-flask move compare`"]
     return replica.differences or []
 
 
@@ -298,7 +303,7 @@ def _guard_restored(move: Context, scope: Scope, state: State) -> list[str]:
         return []
     roles = [*state.roles, *move.logins(state)]
     if not state.was_open:
-        log.error("move: the source is open after a restore or `ha unlock`; closing the roles here")
+        log.error("move: the source is open after a restore or `kube-flask unlock`; closing the roles here")
         move.target.close_roles(scope, roles)
         move.save(replace(state, was_open=True))
     if move.target.open_roles(scope, roles):

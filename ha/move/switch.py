@@ -32,7 +32,7 @@ def why_not_ready(*, differences: Sequence[str] | None, lag_s: float | None, is_
     if is_busy or differences is None:
         return "the copy has not been compared with the source yet"
     if differences:
-        return "the copy differs from the source; `ha move start` copies again"
+        return "the copy differs from the source; `kube-flask move start` copies again"
     if lag_s is None or lag_s > MARK_S:
         return f"the target is more than {MARK_S:g} s behind the source"
     return ""
@@ -49,7 +49,7 @@ def drain(poolers: Poolers, addresses: Collection[str], hold: Callable[[bool], N
         hold(False)
         poolers.update(addresses)
         if states - {"held", "busy"}:
-            raise MoveError("a pooler pod did not pause; see `ha status`")
+            raise MoveError("a pooler pod did not pause; see `kube-flask status`")
         time.sleep(SERVE_S)
     raise MoveError("a transaction through PgBouncer stays open; try again when it has finished")
 
@@ -130,10 +130,12 @@ class Switch:
         """Return the roles to close. Raises MoveError if the switch would be unsafe."""
         for database, _, here, _ in self._sessions:
             if database.read_digest(here) != database.compared_digest:
-                raise MoveError(f"the schema of {database.ours} has changed here; run `ha move compare`")
+                raise MoveError(
+                    f"the schema of {database.ours} has changed here; run `kube-flask move compare`"
+                )
             if names := self._replica.differing_parameters(self._scope, database):
                 raise MoveError(
-                    f"database {database.ours}: the parameter {names[0]} differs; run `ha move start`"
+                    f"database {database.ours}: the parameter {names[0]} differs; run `kube-flask move start`"
                 )
         return self._closing.check(roles)
 

@@ -31,7 +31,7 @@ def start_once(move: Context, state: State, copy: SnapshotCopy, owners: Mapping[
         memory.checked, memory.restarted_because = copy, ""
     elif time.monotonic() < memory.trial_at:
         return [
-            f"the trial copy failed ({memory.trial_error}). It runs again later, or after `ha move start`"
+            f"the trial copy failed ({memory.trial_error}). It runs again later, or after `kube-flask move start`"
         ]
     else:
         move.save(

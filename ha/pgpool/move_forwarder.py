@@ -107,7 +107,9 @@ async def forward(own_port: int, host: str, port: int) -> None:
         elif listener is not None and not works:
             listener.close()
             listener = None
-            log.warning("refusing sessions, because no pooler pod has a server for them; see `ha move`")
+            log.warning(
+                "refusing sessions, because no pooler pod has a server for them; see `kube-flask move`"
+            )
         with suppress(TimeoutError):
             await asyncio.wait_for(stop.wait(), CHECK_S)
     if listener is not None:
@@ -129,5 +131,7 @@ async def _drain(sessions: set[_Session]) -> None:
 if __name__ == "__main__":
     ENTRY_POINT.enter_or_exit("ha.pgpool.move_forwarder")
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s", stream=sys.stdout)
-    log.info("waiting until a pooler pod leads to the source; `ha move` shows what keeps it from that")
+    log.info(
+        "waiting until a pooler pod leads to the source; `kube-flask move` shows what keeps it from that"
+    )
     asyncio.run(forward(int(sys.argv[1]), sys.argv[2], int(sys.argv[3])))

@@ -44,7 +44,9 @@ class SetAsideReport:
         servers = [
             f"a PostgreSQL server (pid {one['pid']}) runs in {one['name']}" for one in listed if one["pid"]
         ]
-        advice = ", ".join(servers) or "when the cluster is healthy, `ha restore --done` deletes that data"
+        advice = (
+            ", ".join(servers) or "when the cluster is healthy, `kube-flask restore --done` deletes that data"
+        )
         return (
             f"{self._name} has set aside {sizes}, which may have writes that the database lacks: {advice}",
         )

@@ -200,7 +200,7 @@ def _why_wait(quorum: Quorum, numbers: Sequence[int], heard: Sequence[Peer]) -> 
             quorum, numbers, [peer for peer in heard if peer.ordinal in voters]
         ) or WillElect(
             f"{len(voters)} of {quorum.members} instances can vote and {quorum.needed} are needed: "
-            "they will elect a primary by themselves, without data loss; see `ha status`"
+            "they will elect a primary by themselves, without data loss; see `kube-flask status`"
         )
     if unknown := sorted({peer.ordinal for peer in heard} - voters):
         return (

@@ -121,7 +121,7 @@ def use_as_first_data(site: SiteState) -> bool:
         # The standby site would replace its copies with the empty cluster.
         raise Unreachable(
             "the volumes of the active site are empty: take over at the standby site, "
-            f"or run `ha restore --at latest --lineage {record.marker.lineage}`"
+            f"or run `kube-flask restore --in-place --at latest --lineage {record.marker.lineage}`"
         )
     return False
 

@@ -381,7 +381,7 @@ class Follower:
         resync.awaits_deletion = False
         if space and size > space.free:
             resync.awaits_deletion = bool(set_aside_data(volume.root))
-            advice = ": enlarge it, or delete its set-aside data with `ha restore --done`"
+            advice = ": enlarge it, or delete its set-aside data with `kube-flask restore --done`"
             raise Unreachable(
                 f"the backup needs {size // MB} MB, and this volume has {space.free // MB} MB"
                 + advice * resync.awaits_deletion

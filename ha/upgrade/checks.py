@@ -77,13 +77,15 @@ def instance_problems(
     problems = []
     for name, status in {me.name: me, **others}.items():
         if status is None:
-            problems.append(f"{name} does not respond: wait until `ha status` is healthy")
+            problems.append(f"{name} does not respond: wait until `kube-flask status` is healthy")
         elif wanted not in status.majors:
             problems.append(f"the image of {name} has no PostgreSQL {wanted}: wait for the rollout")
         elif status is not me and not (status.streaming and status.following == me.primary_in_epoch):
-            problems.append(f"{name} does not stream from the primary: wait until `ha status` is healthy")
+            problems.append(
+                f"{name} does not stream from the primary: wait until `kube-flask status` is healthy"
+            )
         elif status.corrupt or status.damage or status.paused:
-            problems.append(f"{name} has damaged data or has paused its replay: see `ha status`")
+            problems.append(f"{name} has damaged data or has paused its replay: see `kube-flask status`")
         elif status.free_bytes is not None and status.free_bytes < (
             needed := needed_bytes(status.disk_space)
         ):
@@ -101,7 +103,7 @@ def backup_problems(backups: Mapping[str, Any] | None) -> list[str]:
         why = "there is no complete backup yet"
     else:
         return []
-    remedy = "enable them" if backups is None else "see `ha status`"
+    remedy = "enable them" if backups is None else "see `kube-flask status`"
     return [f"{why}, so the upgrade could not be undone: {remedy}, or add --no-way-back"]
 
 

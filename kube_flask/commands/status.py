@@ -12,6 +12,7 @@ from kube_flask.commands.shared_options import (
 )
 from kube_flask.gke import cli as gke
 from kube_flask.installation import choice, status
+from kube_flask.installation.ha_command import flags, run_ha
 from kube_flask.kind import status as kind_status
 from kube_flask.synth.settings.default_file import has_my_yaml
 
@@ -26,6 +27,10 @@ def define(parser: argparse.ArgumentParser) -> None:
         "With --preset, or if neither an option nor ./my.yaml names an installation, show the cluster that `up` "
         "created, and also write, read and delete a test todo. Without --on gke, --name is the setting `name`."
     )
+    parser.add_argument("--json", action="store_true", help="print only the database's state, as JSON")
+    parser.add_argument(
+        "--decisions", action="store_true", help="print the agents' recent decisions instead, oldest first"
+    )
     add_cluster_options(parser)
     choice.add_cluster_options(parser)
     choice.add_namespace_option(parser)
@@ -34,6 +39,10 @@ def define(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the status, and return 0 if all is healthy."""
+    if words := flags(json=args.json, decisions=args.decisions):
+        if args.on == "gke" or args.preset:
+            raise argparse.ArgumentError(None, f"{words[0]} needs --context instead of --on or --preset")
+        return run_ha(choice.invocation(args, changes=False), ["status", *words])
     if args.on == "gke":
         return run_on_gke(args)
     console = Console(highlight=False)

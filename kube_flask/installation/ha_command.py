@@ -20,12 +20,14 @@ from typing import Any, Self, TextIO
 from kube_flask.base.kubectl import KubectlError
 from kube_flask.base.shell import StepFailed, as_step_failure
 from kube_flask.base.signals import signals_deferred
+from kube_flask.commands import COMMANDS
 from kube_flask.installation.command_line import Invocation, note
 from kube_flask.installation.containers import own_container
 from kube_flask.installation.inventory import is_ready
 from kube_flask.installation.pod_requests import INSTANCES
+from kube_flask.typed import typed
 
-__all__ = ["add_yes_option", "flags", "run_ha", "running_pods", "usable"]
+__all__ = ["add_yes_option", "flags", "for_the_user", "run_ha", "running_pods", "usable"]
 
 Pod = Mapping[str, Any]
 PID, EXIT = "kube-flask: pid ", "kube-flask: exit "
@@ -33,8 +35,9 @@ START = f'echo "{PID}$$" >&2; read -r go && exec "$@"'
 """`ha` starts only after a line on stdin, so a pod that answers too late cannot run the command a second time."""
 SHELL = "sh", "-c", f'"$@"; echo "{EXIT}$?" >&2', "sh", "sh", "-c", START, "sh"
 ANSWER_S, POLL_S = 20.0, 0.1
-PREFIX = re.compile(rb"^ha [a-z]+: ", re.MULTILINE)
+PREFIX = re.compile(r"^ha [a-z]+: ", re.MULTILINE)
 """`ha` starts its messages with its own name, which the user has not typed."""
+ADVICE = re.compile(rf"\bkube-flask ({'|'.join(command.name for command in COMMANDS)})\b(?=([^`\n]*))")
 UNKNOWN_OPTION = "ha: error: unrecognized arguments"
 
 
@@ -89,6 +92,23 @@ def run_ha(
     raise StepFailed(f"{problem}, so nothing was done", invocation.command("status"))
 
 
+def for_the_user(output: str, options: Sequence[str]) -> str:
+    """Return `ha`'s output without its name, and with the user's options in the commands that it suggests."""
+
+    def complete(advice: re.Match[str]) -> str:
+        name, rest = advice.groups()
+        given = dict(zip(options[::2], options[1::2], strict=True))
+        if "--namespace" in rest:
+            given = {
+                option: value for option, value in given.items() if option not in ("--namespace", "--name")
+            }
+        elif name == "backup" and "--name" in given:
+            given["--installation"] = given.pop("--name")
+        return shlex.join(["kube-flask", name, *(word for pair in given.items() for word in pair)])
+
+    return typed(ADVICE.sub(complete, PREFIX.sub("", output)))
+
+
 class _Session:
     """One `kubectl exec` of the command."""
 
@@ -107,7 +127,7 @@ class _Session:
         assert self._child.stderr
         self._stdin, self._stdout, self._stderr = self._child.stdin, self._child.stdout, self._child.stderr
         self._open = [self._stdout.fileno(), self._stderr.fileno()]
-        self._unfinished_line = b""
+        self._unfinished_line, self._is_json = b"", "--json" in arguments
         self._pid = self._last_error = ""
         self._exit_code: int | None = None
 
@@ -178,7 +198,7 @@ class _Session:
             elif not data:
                 self._open.remove(stream)
             elif stream == self._stdout.fileno():
-                _show(data, sys.stdout)
+                self._show(data, sys.stdout)
             else:
                 *lines, self._unfinished_line = (self._unfinished_line + data).split(b"\n")
                 for line in lines:
@@ -192,14 +212,16 @@ class _Session:
         else:
             self._last_error = line
             if self._pid:
-                _show(f"{line}\n".encode(), sys.stderr)
+                self._show(f"{line}\n".encode(), sys.stderr)
 
     def _send(self, data: bytes) -> None:
         with suppress(BrokenPipeError):
             self._stdin.write(data)
 
-
-def _show(data: bytes, stream: TextIO) -> None:
-    # A closed pipe or terminal must not cut the command off in the middle of its work.
-    with suppress(OSError), open(stream.fileno(), "wb", closefd=False) as raw:
-        raw.write(PREFIX.sub(b"", data))
+    def _show(self, data: bytes, stream: TextIO) -> None:
+        if not self._is_json:
+            text = for_the_user(data.decode(errors="surrogateescape"), self._invocation.options)
+            data = text.encode(errors="surrogateescape")
+        # A closed pipe or terminal must not cut the command off in the middle of its work.
+        with suppress(OSError), open(stream.fileno(), "wb", closefd=False) as raw:
+            raw.write(data)

@@ -80,7 +80,7 @@ class HaReport:
                 tuple(report["warnings"]),
             )
         except (ValueError, KeyError, TypeError):
-            return cls(problems=(output.strip().partition("\n")[0] or "`ha status` printed nothing",))
+            return cls(problems=(output.strip().partition("\n")[0] or "`kube-flask status` printed nothing",))
 
     @property
     def primary(self) -> InstanceReport | None:

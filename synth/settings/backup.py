@@ -275,7 +275,7 @@ class Restore:
     """Restore a new cluster from a backup. `lineage` and `at` have no effect on a cluster that already has data."""
 
     lineage: Annotated[
-        str, Text(LINEAGE, "a lineage that `ha backups` shows, current or none", optional=True)
+        str, Text(LINEAGE, "a lineage that `kube-flask backups` shows, current or none", optional=True)
     ] = ""
     """The lineage to restore from: `current` for this installation's newest data, or an ID that `ha backups` lists.
     With `none`, the cluster starts without data. If empty, it does so only if the repository has none of its backups.
@@ -312,5 +312,5 @@ class Restore:
         require(
             self.is_requested or self.at == "latest",
             "at",
-            "requires restore.lineage, which `ha backups` shows; write current for the newest",
+            "requires restore.lineage, which `kube-flask backups` shows; write current for the newest",
         )

@@ -73,8 +73,14 @@ def test_a_recovery_target_is_a_timestamp_or_a_name(tmp_path: Path, at: str, mea
             "restore.lineage requires the `backup` settings",
         ),
         ("backup: {max_size: 15Gi}", "backup.max_size is 15Gi, less than backup.size (20Gi)"),
-        ("restore: {at: before-the-drop}", "restore.at requires restore.lineage, which `ha backups` shows"),
-        ("restore: {lineage: mine}", "restore.lineage is 'mine'; write a lineage that `ha backups` shows"),
+        (
+            "restore: {at: before-the-drop}",
+            "restore.at requires restore.lineage, which `kube-flask backups` shows",
+        ),
+        (
+            "restore: {lineage: mine}",
+            "restore.lineage is 'mine'; write a lineage that `kube-flask backups` shows",
+        ),
         (
             "restore: {at: 2026-12-20T14:03:00}",
             "restore.at is 2026-12-20T14:03:00, which has no time zone",
@@ -90,7 +96,7 @@ def test_a_recovery_target_is_a_timestamp_or_a_name(tmp_path: Path, at: str, mea
         ),
         (
             "backup: {kind: volume}\nrestore: {at: 2026-12-20T14:03:00Z}",
-            "restore.at requires restore.lineage, which `ha backups` shows",
+            "restore.at requires restore.lineage, which `kube-flask backups` shows",
         ),
         ("restore: {at: the day before}", "restore.at is 'the day before'; write latest, a time such as"),
         ("backup: {kind: tape}", "backup.kind is 'tape'; write none or volume or s3 or gcs or azure"),

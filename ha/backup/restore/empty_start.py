@@ -35,7 +35,8 @@ def _refusal(own: list[Stanza]) -> str:
         passphrase = "They cannot be read, so first put their passphrase into the backup Secret. "
     return (
         f"the volumes are empty, but the backup repository has backups, the newest in {own[-1].lineage}. {passphrase}"
-        f"Restore them with `ha restore --at latest`, or set restore.lineage to {CURRENT}, or to {NONE} for an empty "
+        f"Restore them with `kube-flask restore --in-place --at latest`, or set restore.lineage to {CURRENT}, "
+        f"or to {NONE} for an empty "
         "cluster; after changing it, delete the PostgreSQL pods"
     )
 

@@ -31,7 +31,10 @@ HOLD_S = 90.0
 """How long PostgreSQL stays down waiting for the next step. Other instances may take 45 s to stop."""
 BATCH_S, PUSH_S = 5.0, 45.0
 """For how long one request begins uploads, and the timeout of one. The other instances' holds outlast both."""
-HELD = f"`ha restore` has stopped it; unless that command goes on, it starts again within {HOLD_S:.0f} s"
+HELD = (
+    "`kube-flask restore --in-place` has stopped it; unless that command goes on, "
+    f"it starts again within {HOLD_S:.0f} s"
+)
 NOT_STOPPED = "PostgreSQL was not stopped for this restore, or the stop has expired"
 
 
@@ -83,7 +86,7 @@ class InPlaceRestore:
             if not self.holds:
                 return NOT_STOPPED
             if not self._archiving.acquire(blocking=False):
-                return "another `ha restore` is archiving it"
+                return "another `kube-flask restore --in-place` is archiving it"
         try:
             return self._push_batch(tool, position)
         finally:
@@ -114,7 +117,9 @@ class InPlaceRestore:
                 return "its last WAL is still being archived"
             record = self._voter.record
             keep_target(self._volume, target, record.lineage if isinstance(record, Record) else "")
-            self._volume.give_up(NoKnownCopy("`ha restore` replaces it with a backup"), self._beat)
+            self._volume.give_up(
+                NoKnownCopy("`kube-flask restore --in-place` replaces it with a backup"), self._beat
+            )
             self._voter.load(empty=True)
             # A cached status may still show the old primary. Following it would create a vote record for the old data.
             self._forget_peers()

@@ -53,7 +53,7 @@ def test_a_new_installation_starts_at_once(world, restoring, found):
 @pytest.mark.parametrize(
     ("found", "words"),
     [
-        (OWN, "ha restore --at latest"),
+        (OWN, "kube-flask restore --in-place --at latest"),
         (replace(OWN, installation=""), "restore.lineage to current"),
         (Stanza(LINEAGE, why="another passphrase"), "put their passphrase"),
     ],

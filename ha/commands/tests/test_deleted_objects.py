@@ -116,7 +116,11 @@ def test_a_deleted_object_is_named_and_comes_back_with_the_same_certificate(clus
 
 @pytest.mark.parametrize(
     ("name", "remedy"),
-    [("main", "ha secrets recover"), ("db-shop", "ha secrets recover"), ("keys", "create it again")],
+    [
+        ("main", "kube-flask restore --secrets"),
+        ("db-shop", "kube-flask restore --secrets"),
+        ("keys", "create it again"),
+    ],
 )
 def test_a_deleted_secret_is_a_problem_with_a_remedy(cluster, name, remedy):
     cluster.delete(f"secrets/{name}")

@@ -63,16 +63,16 @@ def run(settings, monkeypatch):
     ("module", "at", "code", "says"),
     [
         (switchover, 1, 130, "nothing was done"),
-        (switchover, 2, 130, "a switchover that postgres-0 has begun goes on: see `ha status`"),
+        (switchover, 2, 130, "a switchover that postgres-0 has begun goes on: see `kube-flask status`"),
         (unlock, 1, 130, "nothing was done"),
-        (unlock, 2, 130, "a promotion that postgres-1 has begun goes on: see `ha status`"),
+        (unlock, 2, 130, "a promotion that postgres-1 has begun goes on: see `kube-flask status`"),
         (upgrade, 1, 1, "nothing was changed"),
         (upgrade, 2, 1, "the check goes on"),
         (upgrade, 3, 1, "the check goes on"),
         (upgrade, 4, 1, "the upgrade continues on postgres-0"),
         (upgrade, 5, 1, "the upgrade continues on postgres-0"),
-        (backup, 1, 130, "`ha backups` lists it"),
-        (backup, 2, 130, "`ha backups` lists it"),
+        (backup, 1, 130, "`kube-flask backups` lists it"),
+        (backup, 2, 130, "`kube-flask backups` lists it"),
         (move, 2, 130, "the move goes on, with `switch` if"),
         (move, 4, 130, "the move goes on, with `switch` if"),
     ],
@@ -87,6 +87,6 @@ def test_an_interrupted_command_says_what_goes_on(run, capsys, number, module, a
 
 def test_an_upgrade_names_no_command_that_would_be_refused(run, capsys):
     assert run(upgrade, None, 0, check=True) == 0
-    assert capsys.readouterr().out.endswith("Next: ha upgrade --no-way-back\n")
+    assert capsys.readouterr().out.endswith("Next: kube-flask upgrade --no-way-back\n")
     assert run(upgrade, None, 0) == 0
-    assert "ha restore" not in capsys.readouterr().out, "the old version has no backup"
+    assert "restore --in-place" not in capsys.readouterr().out, "the old version has no backup"

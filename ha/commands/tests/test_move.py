@@ -31,7 +31,7 @@ def run(settings, monkeypatch, capsys):
 
 def test_waiting_outlasts_a_failover_and_ends_with_the_next_command(run):
     code, out, err = run({"phase": "copying", "step": "copying rows"}, "no instance is primary", READY)
-    assert (code, out.splitlines()[-1]) == (0, "next      ha move switch")
+    assert (code, out.splitlines()[-1]) == (0, "next      kube-flask move switch")
     assert "copying rows" in err
 
 
@@ -46,14 +46,14 @@ def test_waiting_shows_a_pause_and_fails_when_it_is_given_up(run):
     copying = {"phase": "switching", "step": "copying rows", "pause_s": 41.2, "paused_s": 7}
     code, out, err = run(copying, tried | {"failed_pause": "no space"}, switches=True)
     assert "switching copying rows (the pause takes about 42 s)" in err
-    assert (code, "no space" in out, out.splitlines()[-1]) == (1, True, "next      ha move switch")
+    assert (code, "no space" in out, out.splitlines()[-1]) == (1, True, "next      kube-flask move switch")
 
 
 @pytest.mark.parametrize(("switches", "expected"), [(False, 0), (True, 1)])
 def test_waiting_ends_after_the_trial_if_the_source_needs_its_restart(run, switches, expected):
     code, out, _ = run({"needs_restart": True}, {"needs_restart": True, "tried": True}, switches=switches)
     assert code == expected
-    assert out.splitlines()[-1].startswith("next      ha move restart")
+    assert out.splitlines()[-1].startswith("next      kube-flask move restart")
 
 
 def test_waiting_ends_when_the_move_stays_blocked_and_names_are_escaped(run, monkeypatch):

@@ -309,7 +309,7 @@ def test_the_old_data_is_kept_until_a_primary_and_a_standby_have_the_restored_da
     assert agents.requests_sent == []
     [message] = capsys.readouterr().err.splitlines()
     assert says in message
-    assert "`ha status`" in message
+    assert "`kube-flask status`" in message
 
 
 @pytest.mark.parametrize("third", [STANDBY, EMPTY], ids=["healthy", "one still clones"])
@@ -391,7 +391,7 @@ def test_the_primary_stops_last_and_archives_all_wal_before_any_data_is_set_asid
     assert agents.steps == ["stop"] * 3 + (["archive"] + ["stop"] * 3) * 2 + ["begin"] * 3
     assert agents.requests_sent[2:4] == [("stop", "postgres-1"), ("archive", "postgres-1")]
     out = capsys.readouterr().out
-    assert f"To undo it: ha restore --at latest --lineage {LINEAGE}" in out
+    assert f"To undo it: kube-flask restore --in-place --at latest --lineage {LINEAGE}" in out
     assert "WARNING" not in out
 
 
@@ -441,7 +441,7 @@ def test_no_undo_is_offered_for_a_lineage_without_a_backup(agents, cluster, caps
     assert restore(cluster, "latest", LINEAGE, prompt=lambda _: "kube-flask") == 0
     out = capsys.readouterr().out
     assert "this restore cannot be undone" in out
-    assert "ha restore --at" not in out
+    assert "kube-flask restore --in-place --at" not in out
     assert "archive" not in agents.steps
 
 

@@ -42,14 +42,14 @@ def commits(monkeypatch):
 def test_a_restore_is_advised_only_if_the_archive_is_ahead(settings, commits, commit, is_ahead):
     commits[OURS] = commit
     advice = restore_advice.compare_with_archive(settings, ALONE)
-    assert ("ha restore" in advice) is is_ahead
+    assert ("restore --in-place" in advice) is is_ahead
     assert ("first let postgres-0 and postgres-2 run again" in advice) is is_ahead
 
 
 def test_instances_that_respond_need_not_be_replaced(settings, commits):
     commits[OURS] = Commit(AT, 2, 2000)
     advice = restore_advice.compare_with_archive(settings, {name: replace(ME, name=name) for name in ALONE})
-    assert advice.endswith(f"Instead, run `ha restore --at latest --lineage {OURS}`.")
+    assert advice.endswith(f"Instead, run `kube-flask restore --in-place --at latest --lineage {OURS}`.")
 
 
 def test_an_unreadable_repository_gives_no_advice(settings, monkeypatch):

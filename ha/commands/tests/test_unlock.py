@@ -167,7 +167,7 @@ OTHER = replace(MINE, name="postgres-1", vote_record=RECORD)
 @pytest.mark.parametrize(
     ("other", "command"),
     [
-        pytest.param(None, "postgres-0 -- ha unlock", id="no quorum"),
+        pytest.param(None, "`kube-flask unlock postgres-0`", id="no quorum"),
         pytest.param(OTHER, None, id="a quorum"),
         pytest.param(replace(OTHER, damage="base/4"), None, id="a damaged standby that is not ahead"),
         pytest.param(replace(OTHER, role="starting", has_replayed_all_wal=False), None, id="a cold start"),
@@ -176,7 +176,7 @@ OTHER = replace(MINE, name="postgres-1", vote_record=RECORD)
         pytest.param(replace(OTHER, role="primary"), None, id="a promotion is under way"),
         pytest.param(
             replace(OTHER, lsn=101, promotion_error="no slots"),
-            "postgres-0 -- ha unlock --without postgres-1",
+            "`kube-flask unlock postgres-0 --without postgres-1`",
             id="the standby with the most WAL cannot be promoted",
         ),
     ],
@@ -217,4 +217,4 @@ def test_the_status_names_a_restore_only_if_no_data_is_left(first, second, is_ad
         for ordinal, one in enumerate((first, second, EMPTY))
     ]
     settings = replace(SETTINGS, backup=replace(SETTINGS.backup, kind="volume"))
-    assert any("ha restore" in line for line in unlock_advice(settings, nodes)) is is_advised
+    assert any("restore --in-place" in line for line in unlock_advice(settings, nodes)) is is_advised

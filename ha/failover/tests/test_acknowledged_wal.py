@@ -47,8 +47,10 @@ def standby(ordinal: int, lsn: int, **more) -> NodeStatus:
         pytest.param(PRIMARY, LEADING, Acknowledged(5, 100, 501), "lacks", id="resumed from a snapshot"),
         pytest.param(PRIMARY, LEADING, Acknowledged(5, 100, 200, True), "lacks", id="and caught up since"),
         pytest.param(PRIMARY, GENESIS, Acknowledged(5, 150, 200), "lacks", id="an epoch used twice"),
-        pytest.param(UNLOCKED, GENESIS, Acknowledged(0, 0, 90), "ha unlock", id="absent at the unlock"),
-        pytest.param(UNLOCKED, OTHER_SIDE, None, "ha unlock", id="the other side of a split brain"),
+        pytest.param(
+            UNLOCKED, GENESIS, Acknowledged(0, 0, 90), "kube-flask unlock", id="absent at the unlock"
+        ),
+        pytest.param(UNLOCKED, OTHER_SIDE, None, "kube-flask unlock", id="the other side of a split brain"),
         pytest.param(UNLOCKED, LEADING, None, None, id="rejoined since the unlock"),
         pytest.param(UNLOCKED, Lost(""), Acknowledged(5, 100, 200), None, id="and lost its vote record"),
         pytest.param(replace(PRIMARY, system_id="2"), GENESIS, None, "identifier", id="another cluster"),

@@ -79,7 +79,7 @@ def test_only_a_recent_failover_of_the_source_closes_it_again(timeline, now, clo
     [
         ({"major": 12}, "needs 13 to 17", True),
         ({"major": 18}, "needs 13 to 17", True),
-        ({"wal_level": "replica"}, "ha move restart", True),
+        ({"wal_level": "replica"}, "kube-flask move restart", True),
         ({"limits_slots": False}, "max_slot_wal_keep_size", True),
         ({"synchronous_standby_names": '1 ("*")'}, "in place of a standby", True),
         ({"free_slots": 0}, "max_replication_slots", True),

@@ -187,7 +187,7 @@ def test_the_status_names_set_aside_data_with_its_size_and_the_command(tmp_path:
     remove_data(make_data(tmp_path / "pgdata", space=tmp_path / "fast"), NO_COPY)
     report.refresh()
     [warning] = report.warnings
-    assert re.match(r"postgres-1 has set aside pgdata.before \(1 MB\).*`ha restore --done`", warning)
+    assert re.match(r"postgres-1 has set aside pgdata.before \(1 MB\).*`kube-flask restore --done`", warning)
     remove_data(tmp_path / "pgdata.before", COPY)
     report.refresh()
     assert report.warnings == ()

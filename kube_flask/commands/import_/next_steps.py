@@ -85,7 +85,7 @@ def _add(run: Commands) -> Iterator[Part]:
             if delivery.is_gitops
             else run.upgrade(delivery.chart, _first_values(run), checks=True)
         ),
-        run.ha_move("--wait"),
+        run.move("--wait"),
     ]
 
 
@@ -148,7 +148,7 @@ def _switch(run: Commands) -> Iterator[Part]:
             else run.upgrade(delivery.chart, run.reusing(delivery.values(2)), checks=True)
         ),
     ]
-    finish = [*[run.ha_move("restart")] * is_online, run.ha_move("--wait")]
+    finish = [*[run.move("restart")] * is_online, run.move("--wait")]
     if names := _new_names(run):
         yield from (deliver, f"Now give the application {names}. Its host and password stay.", finish)
     else:
@@ -241,9 +241,12 @@ def _back_from_remove(run: Commands) -> Iterator[Part]:
 
 def _back_from_switch(run: Commands) -> Iterator[Part]:
     delivery = run.delivery
-    yield "The old database serves again. After the switch, `ha move reopen` copies the later writes back."
-    yield "A second attempt needs `ha move start` before step 2. After a switch, first drop kube-flask's databases."
-    reopen = [old_objects.save_secrets(run), run.ha_move("reopen --yes")]
+    yield "The old database serves again. After the switch, `kube-flask move reopen` copies the later writes back."
+    yield (
+        "A second attempt needs `kube-flask move start` before step 2. After a switch, "
+        "first drop kube-flask's databases."
+    )
+    reopen = [old_objects.save_secrets(run), run.move("reopen --yes")]
     deliver = [
         *run.edit("--undo", delivery.settings_edits(2), delivery.chart_edits(2)),
         run.synth(1),
@@ -259,7 +262,7 @@ def _back_from_switch(run: Commands) -> Iterator[Part]:
     ]
     if _new_names(run):
         # The old pgpool does not know the new user.
-        is_open = run.ha_move("--json") + """ | grep -Eq '"phase": *"(reopened|stopped)"'"""
+        is_open = run.move("--json") + """ | grep -Eq '"phase": *"(reopened|stopped)"'"""
         yield from (reopen, "Now give the application its old user and database again.", [is_open, *deliver])
     else:
         yield reopen + deliver
@@ -268,10 +271,11 @@ def _back_from_switch(run: Commands) -> Iterator[Part]:
 def _back_from_add(run: Commands) -> Iterator[Part]:
     delivery, forwarders = run.delivery, run.own("move-forwarder")
     yield (
-        "This removes kube-flask, but keeps its volumes. A second attempt therefore needs `ha move start` in step 1, "
+        "This removes kube-flask, but keeps its volumes. "
+        "A second attempt therefore needs `kube-flask move start` in step 1, "
         "and after a switch you first drop the copied databases there."
     )
-    yield "If kube-flask has never reached the old database, leave out `ha move stop`."
+    yield "If kube-flask has never reached the old database, leave out `kube-flask move stop`."
     # Helm deletes only the objects of the last successful revision, so those of a failed step 1 would stay.
     record = unless(
         f"{run.helm('status')} | grep 'STATUS: deployed'",
@@ -282,7 +286,7 @@ def _back_from_add(run: Commands) -> Iterator[Part]:
         # Without the forwarders, only the old pgpool serves the application.
         run.require("jsonpath={.status.readyReplicas}", _old_pgpool(run)),
         old_objects.save_secrets(run),
-        run.ha_move("stop --yes"),
+        run.move("stop --yes"),
         *[record] * (not delivery.is_gitops),
         run.kubectl(f"scale deployment/{forwarders} --replicas=0"),
         *[run.wait("delete", "pod -l kube-flask/move-forwarder")] * (not delivery.is_gitops),

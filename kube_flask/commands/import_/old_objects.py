@@ -34,8 +34,8 @@ def keep(run: Commands) -> list[str]:
     # After a failed upgrade, `helm get values` no longer prints the old values.
     save_values = f"{{ test -s {values} || {run.helm('get values', '-o yaml')} > {values}; }}"
     first_time = [
-        run.ha_move("--wait"),
-        run.ha_move("--json") + """ | grep -q '"phase": *"switched"'""",
+        run.move("--wait"),
+        run.move("--json") + """ | grep -q '"phase": *"switched"'""",
         run.kubectl(f"get {KEPT},service -l {release.labels} -o yaml > {run.saved('old-chart.yaml')}"),
         *[save_values] * (not (release.key or delivery.is_gitops)),
     ]

@@ -55,9 +55,13 @@ class Commands:
         place = [f"-n {namespace}", *self.delivery.options("--kube-context")]
         return " ".join([f"helm {command}", quoted(release.name), *arguments[:1], *place, *arguments[1:]])
 
-    def ha_move(self, arguments: str) -> str:
-        """Return an `ha move` command."""
-        return self.kubectl(f"exec {self.own('postgres')}-0 -c postgres -- ha move {arguments}")
+    def move(self, arguments: str) -> str:
+        """Return a `kube-flask move` command for the cluster on which kubectl and helm act."""
+        draft, where = self.delivery.draft, self.delivery.options("--context")
+        if not self.delivery.context:
+            where.append(f'--context "$({" ".join(["kubectl", *where])} config current-context)"')
+        where += [f"--namespace {draft.value('namespace')}", f"--name {quoted(draft.value('name') or '')}"]
+        return " ".join(["kube-flask move", arguments, *where])
 
     def rollout(self, workload: str) -> str:
         """Return the command that waits until a workload has its new pods."""

@@ -132,9 +132,15 @@ def recovery(standby: State, former: State | None) -> str:
     aside = "its instances keep their data in pgdata.before"
     if former and former.writes and not former.has_backup:
         # A primary that has just started has not read its stanza yet.
-        return f"once the other site is back, see if `ha backups` has a backup of {former.writes}; if not, {aside}"
+        return (
+            f"once the other site is back, see if `kube-flask backups` has a backup of {former.writes}; if not, "
+            f"{aside}"
+        )
     lineage = former.writes if former and former.writes else standby.lineage
     if standby.kind == "takeover" and lineage == standby.lineage:
-        return f"the other site's lineage is unknown: once it is back, see `ha backups`; without a backup, {aside}"
+        return (
+            "the other site's lineage is unknown: once it is back, see `kube-flask backups`; without a backup, "
+            f"{aside}"
+        )
     restore = f"kube-flask restore --lineage {lineage} --at latest --table ..."
     return f"once the other site is back, `{restore}` recovers its last rows; if the repository lacks any, {aside}"

@@ -30,6 +30,7 @@ def typed(monkeypatch):
 @pytest.mark.parametrize(
     ("line", "same_as", "asks"),
     [
+        ("status --decisions --json", "status --decisions --json", False),
         ("switchover", "switchover", False),
         ("switchover postgres-1", "switchover postgres-1", False),
         ("reconnect -- --odd", "reconnect -- --odd", False),

@@ -24,7 +24,7 @@ VARIABLES = {
 }
 MESSAGE = (
     "request.name + ' is the primary, so the rollout replaces it after the standbys; if its agent cannot reach the "
-    f"API server (see ha status): ' + {removal_command(LAST)}"
+    f"API server (see kube-flask status): ' + {removal_command(LAST)}"
 )
 
 

@@ -32,7 +32,7 @@ VARIABLES = {
 MESSAGE = (
     "request.name + ' cannot restart while ' + variables.away + ' is down, so the rollout waits; if the failed "
     "instance needs the new settings to start: kubectl -n ' + request.namespace + ' delete pod ' + "
-    "variables.away.replace(',', '') + '; if ha status shows that it is back: '"
+    "variables.away.replace(',', '') + '; if kube-flask status shows that it is back: '"
 )
 
 

@@ -221,7 +221,7 @@ def _only_here(one: Instance) -> str:
     if one.set_aside:
         return (
             f"{one.name} has set aside {', '.join(one.set_aside)}, which no other instance has: "
-            "copy what you need, and delete it with `ha restore --done`"
+            "copy what you need, and delete it with `kube-flask restore --done`"
         )
     if one.own_slots:
         return (
