@@ -25,6 +25,7 @@ __all__ = ["EXPECTED", "READABLE", "MissingObjects"]
 EXPECTED = CONFIG.with_name("objects.json")
 WITHIN_S = 2.0
 APPLY = "apply the manifests again (kubectl apply --server-side -f dist, or helm upgrade)"
+RECOVERY = "restore it before the pods are replaced: `kube-flask restore --secrets`"
 RECOVERABLE = ("passwords", "passphrase", "role")
 """The kinds of Secrets in objects.json whose values outlast their deletion in the running pods."""
 READABLE = ("passwords", "passphrase", "credentials", "certificate", "other", "role")
@@ -83,7 +84,7 @@ class MissingObjects:
             for name in expected.get("secrets", {}).get(kind, ()):
                 if self._exists("Secret", name) is False:
                     own = "" if own == name else own
-                    remedy = _recovery(expected) if kind in RECOVERABLE else "create it again"
+                    remedy = RECOVERY if kind in RECOVERABLE else "create it again"
                     yield f"the Secret {name} is missing: {remedy}", True
         if own and not (tls.MOUNTED / "tls.crt").exists():
             yield f"the Secret {own} (tls.secret) is missing or has no tls.crt: create it again", False
@@ -100,12 +101,3 @@ class MissingObjects:
                 raise
             return False if error.status == HTTPStatus.NOT_FOUND else None
         return True
-
-
-def _recovery(expected: Mapping[str, Any]) -> str:
-    kubectl = f"kubectl -n {expected['namespace']}"
-    return (
-        f"restore it before the pods are replaced: {kubectl} exec deploy/{expected['deployments'][0]} -- "
-        f"ha secrets export | {kubectl} exec -i sts/{expected['stateful_sets'][0]} -- ha secrets recover | "
-        f"{kubectl} create -f -"
-    )
