@@ -103,7 +103,7 @@ def main(settings: Settings) -> int:
     primary = primary_among(nodes)
     status = backup_status(nodes)
     if primary is None or status is None or not status["lineage"]:
-        return _failed("no primary reports a backup lineage; see `ha status`")
+        return _failed("no primary reports a backup lineage; see `kube-flask status`")
     lineage = str(status["lineage"])
     # Act as the first instance, because rendering the configuration needs an instance name.
     here = replace(settings, me=settings.members[0].name)
@@ -117,7 +117,7 @@ def main(settings: Settings) -> int:
     if restoring.fallbacks:
         # Later incremental backups would need the same files, and the intact backup is the first to expire.
         why = request_backup(settings, primary, full=True)
-        remedy = f"run `ha backup --full` ({why})" if why else "a full backup has been requested"
+        remedy = f"run `kube-flask backup --full` ({why})" if why else "a full backup has been requested"
         log.warning(
             "%s. It fell back to an earlier backup, because %s; %s", passed, restoring.fallbacks[0], remedy
         )
