@@ -22,7 +22,7 @@ REFUSED = (400, 403, 422)
 
 def refusals(call: Call, namespace: str, claims: Collection[str]) -> dict[str, str]:
     """Return, by Secret, why it must not be generated. Raises SystemExit and OSError."""
-    recover = "restore it as `kube-flask status` or `ha status` says"
+    recover = "restore it as `kube-flask status` says"
     found = _existing(call, namespace, claims)
     marked = " ".join(name for name, claim in found.items() if _recorded(claim))
     return {
