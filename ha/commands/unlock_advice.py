@@ -42,7 +42,7 @@ def unlock_advice(settings: Settings, nodes: Sequence[Mapping[str, Any]]) -> Ite
         # There is a primary, even if this pod cannot reach it, or it is down on purpose.
         return
     if all(statuses.values()) and _has_lost_all_data(voting):
-        command = f"kubectl -n {settings.namespace} exec -it {voting[0].name} -- ha restore --at latest"
+        command = "`kube-flask restore --in-place --at latest`"
         remedy = f"restore a backup: {command}" if settings.backup.on else "backups are off"
         yield f"no instance has complete data, so none can become primary; {remedy}"
         return
@@ -91,5 +91,5 @@ def _command(settings: Settings, name: str, plan: Unlock, without: Sequence[Node
     options = "".join(f" --without {one.name}" for one in without)
     return (
         f"acknowledged writes may be only on {absent}, so no primary is elected: {remedy}. If that is impossible, "
-        f"give up those writes: kubectl -n {settings.namespace} exec -it {name} -- ha unlock{options}"
+        f"give up those writes: `kube-flask unlock {name}{options}`"
     )
