@@ -105,11 +105,12 @@ WHERE state ->> 'phase' NOT IN ('switched', 'stopped')
 """
 ABANDONED = (
     "database {}: `move` was removed before its switch, so this copy is incomplete and its roles cannot log in. Do not"
-    " give them LOGIN; restore `move` and the source, then switch or run `ha move stop`"
+    " give them LOGIN; restore `move` and the source, then switch or run `kube-flask move stop`"
 )
 REOPENED = (
-    "database {}: `ha move reopen` has returned it to its source, so this copy is outdated and its roles cannot log in."
-    " Remove it from the settings, or restore `move` and run `ha move start`"
+    "database {}: `kube-flask move reopen` has returned it to its source, "
+    "so this copy is outdated and its roles cannot log in."
+    " Remove it from the settings, or restore `move` and run `kube-flask move start`"
 )
 UNREADABLE = (
     "the agents' ConfigMap cannot be read, so databases and roles stay as they are; apply the manifests again"
