@@ -73,11 +73,11 @@ def answer_request(state: State, now: Snapshot) -> Action:
         case RestoreStep("begin") if now.operation:
             return Refuse(f"this instance is still {state.value}")
         case RestoreStep("stop") if state is State.UPGRADING:
-            return Refuse("this instance is upgrading; see `ha status`")
+            return Refuse("this instance is upgrading; see `kube-flask status`")
         case RestoreStep():
             return request
         case SwitchoverRequest() | Upgrade() | SiteAction() if now.operation:
-            return Refuse(f"this instance is busy ({state.value}); see `ha status`")
+            return Refuse(f"this instance is busy ({state.value}); see `kube-flask status`")
         case SwitchoverRequest() | Upgrade() | SiteAction() if state is not State.PRIMARY:
             return Refuse("this instance is not primary")
         case SwitchoverRequest(to):
