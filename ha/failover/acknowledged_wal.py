@@ -88,7 +88,7 @@ def why_not_on(
     # With a lost vote record, only `known` shows that the data has followed a primary since then.
     followed = max([NEVER, *(epoch for epoch, _ in shared), known.epoch if known else NEVER])
     if followed < unlocked:
-        return f"`ha unlock` has promoted the primary of epoch {unlocked} without it"
+        return f"`kube-flask unlock` has promoted the primary of epoch {unlocked} without it"
     return None
 
 
