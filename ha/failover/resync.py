@@ -209,7 +209,9 @@ class Resync:
             self.awaits_deletion = is_short and bool(set_aside_data(self._volume.root))
             if where is Place.NOWHERE:
                 other = (
-                    ", or delete its set-aside data with `ha restore --done`" if self.awaits_deletion else ""
+                    ", or delete its set-aside data with `kube-flask restore --done`"
+                    if self.awaits_deletion
+                    else ""
                 )
                 raise NotEnoughSpace(
                     f"{sizes}, {(space.free + old) // MB} MB without the old data: enlarge this volume{other}"
