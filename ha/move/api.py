@@ -75,7 +75,9 @@ def start(instance: Instance) -> list[Route]:
         if not isinstance(body, dict) or body.get("action") not in ACTIONS:
             return Answer(400, f"action must be one of {', '.join(ACTIONS)}")
         if not instance.installation.may_run_jobs:
-            return Answer(409, "this installation is a copy, which runs no migration; see `ha status`")
+            return Answer(
+                409, "this installation is a copy, which runs no migration; see `kube-flask status`"
+            )
         options = {
             "disconnect": body.get("disconnect") is True,
             "copies": body.get("without_copy") is not True,
