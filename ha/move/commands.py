@@ -32,7 +32,7 @@ PAUSE_S = 10.0
 def run_command(move: Context, action: str, *, disconnect: bool, copies: bool) -> str:
     """Run a command, and return its message. Raises one of ERRORS."""
     if not move.is_primary() or (state := move.load()) is None:
-        raise MoveError("the move has not begun, or the primary has changed; see `ha move`")
+        raise MoveError("the move has not begun, or the primary has changed; see `kube-flask move`")
     if action == "start" and state.is_finished:
         return _start_over(move, state)
     if state.phase in ("reopening", "reopened") or (action, state.phase) == ("reopen", "switched"):
@@ -43,7 +43,9 @@ def run_command(move: Context, action: str, *, disconnect: bool, copies: bool) -
     if state.phase == "switched":
         if action == "switch":
             return "the switch is done already"
-        raise MoveError("the switch is done, and the newest data is here. To go back, run `ha move reopen`")
+        raise MoveError(
+            "the switch is done, and the newest data is here. To go back, run `kube-flask move reopen`"
+        )
     if action == "switch":
         return (_request_pause if move.pauses else _switch)(move, disconnect=disconnect)
     return _compare(move) if action == "compare" else _stop_or_start(move, state, action)
@@ -78,14 +80,14 @@ def _restart(move: Context, *, disconnect: bool) -> str:
     with Scope(STEP_S, shares=True) as scope:
         move.memory.blockers = run_step(move, scope)
     if move.state is None or move.state.phase in ("stopping", "stopped"):
-        raise MoveError("the move is stopped; run `ha move start` first")
+        raise MoveError("the move is stopped; run `kube-flask move start` first")
     if move.memory.blockers:
         raise MoveError(f"the source was not restarted: {move.memory.blockers[0]}")
     if not move.memory.needs_restart:
         return "the source needs no restart"
     if not move.has_passed_trial:
         raise MoveError(
-            "the source was not restarted, because the checks have not finished; see `ha move --wait`"
+            "the source was not restarted, because the checks have not finished; see `kube-flask move --wait`"
         )
     message = source_restart.restart(move, disconnect=disconnect)
     move.memory.needs_restart = False
@@ -164,7 +166,9 @@ def _record_failed_pause(move: Context, why: str, *, has_begun: bool) -> None:
 
 def _go_back(move: Context, state: State, action: str, *, copies: bool) -> str:
     if action not in ("reopen", "stop") or (action == "stop" and not state.is_decided):
-        raise MoveError("`ha move reopen` has undone the switch, or is doing so; see `ha move`")
+        raise MoveError(
+            "`kube-flask move reopen` has undone the switch, or is doing so; see `kube-flask move`"
+        )
     if state.phase == "reopened" and state.is_decided:
         return "the source is open already, and the data here stays"
     if state.phase != "switched" and not states.is_restored(state, move.memory.lineage):
@@ -182,7 +186,8 @@ def _end_comparison(move: Context, scope: Scope, state: State, *, copies: bool) 
         if copies:
             raise MoveError(
                 "the comparison at the switch is still running, and a copy would delete rows that only the source has."
-                " Run `ha move --wait` first, or leave later writes here with `ha move reopen --without-copy`"
+                " Run `kube-flask move --wait` first, "
+                "or leave later writes here with `kube-flask move reopen --without-copy`"
             )
         move.locate(scope, state)
         comparison.cancel()
@@ -205,7 +210,7 @@ def _compare(move: Context) -> str:
     if move.pauses:
         raise MoveError("with move.pause, the switch itself compares the copy")
     if replica is None or replica.is_busy:
-        raise MoveError("the copy or a comparison has not finished; see `ha move`")
+        raise MoveError("the copy or a comparison has not finished; see `kube-flask move`")
     move.memory.blockers = []
     replica.start_comparison()
     return "comparing"
@@ -278,7 +283,7 @@ def _give_up(move: Context) -> str:
         if state is not None and state.closed:
             reopen(move, scope, state)
         return "Nothing was switched, and the source accepts writes"
-    return "The primary will reopen the source, or complete the switch; see `ha move`"
+    return "The primary will reopen the source, or complete the switch; see `kube-flask move`"
 
 
 def _require_ready(move: Context, scope: Scope, *, disconnect: bool) -> list[str]:
@@ -295,7 +300,7 @@ def _require_ready(move: Context, scope: Scope, *, disconnect: bool) -> list[str
     for role, (password, _) in move.logins(state).items():
         if role not in move.groups() and not fits_verifier(password, verifiers.get(role)):
             raise MoveError(
-                f"the role {role} does not have the password of its Secret here yet; see `ha status`"
+                f"the role {role} does not have the password of its Secret here yet; see `kube-flask status`"
             )
     addresses = poolers.addresses()
     if set(poolers.update(addresses).values()) != {"source"}:
