@@ -32,8 +32,9 @@ ERRORS = (MoveError, SettingsError, psycopg2.Error, OSError)
 STEP_S = 300.0
 """The time limit of one step. The initial copy and the comparisons run outside the steps."""
 RESTORED = (
-    "the state of the move is from a backup or from before `ha unlock`, so a switch may be missing from it. If the"
-    " source still has the newest data, run `ha move stop`, which reopens it and empties the databases here"
+    "the state of the move is from a backup or from before `kube-flask unlock`, "
+    "so a switch may be missing from it. If the"
+    " source still has the newest data, run `kube-flask move stop`, which reopens it and empties the databases here"
 )
 
 
@@ -209,7 +210,7 @@ class Context:
         """Return why the target's databases cannot take a copy. This keeps a move from destroying data."""
         existing = self.target.existing(scope, databases)
         if missing := [name for name in databases if name not in existing]:
-            return [f"waiting for the agent to create the database {missing[0]}; see `ha status`"]
+            return [f"waiting for the agent to create the database {missing[0]}; see `kube-flask status`"]
         return [
             f"the database {name} is not empty here ({found}). Leave it out of move.databases, or empty it"
             for name in databases
