@@ -323,7 +323,7 @@ def test_a_backup_from_before_the_reopen_does_not_open_both_sides(switched):
     restore(switched, backup)
     status = switched.tick()
     assert (open_sides(switched), switched.mover.outcome()) == ((True, False), {"reopened": True})
-    assert "next      ha move reopen --without-copy" in "\n".join(report(status))
+    assert "next      kube-flask move reopen --without-copy" in "\n".join(report(status))
     with pytest.raises(MoveError, match="may have newer writes"):
         switched.mover.command("reopen")
     # An operator may choose the restored data.
