@@ -125,7 +125,7 @@ async def retried[Result](
                     await asyncio.sleep(RETRY_S)
                 except CLOSED:
                     await asyncio.sleep(4 * RETRY_S)
-    raise Refused("the database is being moved, and neither side is available; see `ha move`")
+    raise Refused("the database is being moved, and neither side is available; see `kube-flask move`")
 
 
 async def pipe(client: Stream, server: Stream) -> None:
