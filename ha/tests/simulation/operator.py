@@ -16,7 +16,7 @@ from ha.tests.simulation.steps import failure_of
 
 PATIENCE_S = 60.0
 """How long the operator waits for writes before reading the status."""
-UNLOCK = re.compile(r"kubectl -n \S+ exec -it (\S+) -- ha unlock((?: --without \S+)*)$")
+UNLOCK = re.compile(r"`kube-flask unlock (\S+)((?: --without \S+)*)`$")
 
 
 def statuses(cluster: Cluster) -> list[dict]:
@@ -72,7 +72,7 @@ def await_writes(cluster: Cluster, *, may_unlock: bool, within_s: float = PATIEN
     scheduler.note("operator", "; ".join(messages))
     if not may_unlock:
         raise Violation("needs an operator", f"no write for {within_s:.0f} s")
-    if messages[-1].endswith("-- ha restore --at latest"):
+    if messages[-1].endswith("`kube-flask restore --in-place --at latest`"):
         if why := commands.restore(cluster):
             raise Violation("dead end", f"the command of the status fails: {why}")
         return
