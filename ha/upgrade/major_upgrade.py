@@ -313,7 +313,7 @@ class MajorUpgrade:
         self.holds_clients = False
         self._instance.wake.set()
         problems = [] if rebuild.is_finished else rebuild.problems or ["some databases are still closed"]
-        return [f"watch `ha status`, because {one}" for one in problems]
+        return [f"watch `kube-flask status`, because {one}" for one in problems]
 
     def _make_way(self) -> None:
         """Stay down until the standbys have elected a primary. This instance has the most WAL, and would win again."""
