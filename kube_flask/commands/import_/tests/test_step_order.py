@@ -18,7 +18,6 @@ kubectl() {
     echo "kubectl $*" >> typed
     case "$*" in
         *spec.selector*) [[ $STATE == *taken-over* ]] ;;
-        *"ha move"*) [[ $STATE == *moving* ]] && if [[ $STATE == *switched* ]]; then echo '"phase": "switched"'; fi ;;
         *"rollout status deployment/move-forwarder"*) [[ $STATE == *moving* ]] ;;
         *readyReplicas*) [[ $STATE == *pgpool* ]] ;;
         *metadata.annotations*) [[ $STATE != *unselected* ]] ;;
@@ -26,7 +25,13 @@ kubectl() {
     esac
 }
 helm() { echo "helm $*" >> typed; [[ $STATE == *failed* ]] || echo "STATUS: deployed"; }
-kube-flask() { echo "kube-flask $*" >> typed; [[ $* != *--check* ]] || cat > /dev/null; }
+kube-flask() {
+    echo "kube-flask $*" >> typed
+    case "$*" in
+        move*) [[ $STATE == *moving* ]] && if [[ $STATE == *switched* ]]; then echo '"phase": "switched"'; fi ;;
+        *--check*) cat > /dev/null ;;
+    esac
+}
 """
 INSTALLED, ADDED, SWITCHED, REMOVED = "pgpool", "pgpool moving", "moving switched", "taken-over"
 
