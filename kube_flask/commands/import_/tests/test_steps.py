@@ -110,7 +110,7 @@ def test_the_size_of_the_volumes_decides_the_recommendation(capsys, size, option
     steps = imported({"values.yaml": f"persistence: {{size: {size}}}"}, *NAMES, *options)
     assert f"{says}, because" in capsys.readouterr().out
     assert load(file=Path("my.yaml")).move.pause is (way == "pause")
-    assert ("ha move restart" in steps[SWITCH]) is (way == "online")
+    assert ("kube-flask move restart" in steps[SWITCH]) is (way == "online")
 
 
 def test_an_old_version_cannot_move_online(capsys):
