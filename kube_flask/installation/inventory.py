@@ -5,6 +5,7 @@ and the Secrets that they use in its file objects.json.
 """
 
 import json
+import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
@@ -71,11 +72,10 @@ def _missing_secrets(
         return []
     if (existing := _existing_secrets(kubectl, entries)) is None:
         return compare(entries, {"secret": None}, ())
-    ours = installation.kubectl_command
+    where = *installation.program[1:], f"--namespace={installation.namespace}", f"--name={installation.name}"
     recover = (
         "restore the values from the running pods, before those are replaced",
-        f"{ours} exec deploy/{installation.named('pgpool')} -- ha secrets export | "
-        f"{ours} exec -i sts/{installation.named('postgres')} -- ha secrets recover | {ours} create -f -",
+        shlex.join(["kube-flask", "restore", "--secrets", *where]),
     )
     generated = recover if any(map(_has_read_secrets, live)) else (NOT_YET_CREATED, "")
     remedies = dict.fromkeys(("passwords", "passphrase", "role"), generated) | {"issued": (APPLY, "")}
