@@ -201,7 +201,7 @@ def _deny_older_version(chart: Construct, settings: Settings) -> None:
         only_if={"changes": _differs(VERSION)},
         expression=f"!({IS_READY}) || {data} == '' || int({wanted}) >= int({data})",
         message=f"'the data is from PostgreSQL ' + {data} + ': set postgres.version back to that, or first restore "
-        f"the older lineage with ha restore; {_overrule(settings)}'",
+        f"the older lineage with kube-flask restore --in-place; {_overrule(settings)}'",
     )
 
 
