@@ -130,13 +130,13 @@ def test_every_deleted_secret_is_named_with_a_remedy(applied):
         [problem] = status(applied, deleted={"kind": "Secret", "metadata": {"name": name}})
         assert (problem.what, problem.is_note) == (f"missing: Secret {name}", False)
         is_generated = name == applied.settings.secret or bool(re.search(r"db-|-backup$|^passphrase$", name))
-        assert ("ha secrets recover" in problem.command) is is_generated
+        assert ("kube-flask restore --secrets" in problem.command) is is_generated
 
 
 def test_a_secret_is_restored_from_pods_only_if_one_has_started(applied):
     secret = {"kind": "Secret", "metadata": {"name": applied.settings.secret}}
     poolers = applied.one("Deployment", applied.settings.named("pgpool"))
-    assert "ha secrets recover" in status(applied, deleted=secret, down=poolers)[0].command
+    assert "kube-flask restore --secrets" in status(applied, deleted=secret, down=poolers)[0].command
     first = status(applied, deleted=secret, phase="Pending")[0]
     assert (first.what, first.command) == (f"missing: {title(secret)}", "")
 
