@@ -1,6 +1,8 @@
 """Build the life-cycle test's image unless it exists, and run the selected sequences in a container."""
 
+import ast
 import os
+import shutil
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -17,7 +19,7 @@ from kube_flask.synth.settings.versions import MAJORS
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
-PRODUCT = ("ha", "synth", "kube_flask")
+PRODUCT = ("ha", "kube_flask")
 INPUTS = ("Dockerfile", "ha/requirements.txt", "kube_flask/images/major", "e2e/lifecycle/Dockerfile")
 """What the image depends on. The product's sources are mounted, so that a change of them needs no build."""
 ISOLATION = (
@@ -43,6 +45,16 @@ def image(logs: Path) -> str:
     return name
 
 
+def for_the_images_python(package: Path, copy: Path) -> Path:
+    """Copy kube_flask, whose `site` command the test runs in the image, in a syntax that Python 3.13 accepts."""
+    shutil.rmtree(copy, ignore_errors=True)
+    shutil.copytree(package, copy, ignore=shutil.ignore_patterns("tests", "chaos", "offline", "__pycache__"))
+    for file in copy.rglob("*.py"):
+        # `unparse` puts parentheses around the classes of an `except`.
+        file.write_text(f"from __future__ import annotations\n{ast.unparse(ast.parse(file.read_text()))}\n")
+    return copy
+
+
 def main() -> int:
     parser = options.parser()
     arguments = parser.parse_args()
@@ -59,7 +71,8 @@ def main() -> int:
     except StepFailed as failure:
         print(f"{failure}; see {logs / 'image.log'}", file=sys.stderr)
         return 1
-    folders = {**{folder: source / folder for folder in PRODUCT}, "e2e/lifecycle": HERE}
+    commands = for_the_images_python(source / "kube_flask", logs / "kube_flask")
+    folders = {"ha": source / "ha", "kube_flask": commands, "e2e/lifecycle": HERE}
     mounts = [f"--volume={path}:/sources/{folder}:ro" for folder, path in folders.items()]
     mounts += [f"--volume={logs}:/logs", "--tmpfs=/templates"]
     is_moved = any(map(is_aged, options.selected(arguments).values()))
