@@ -199,5 +199,5 @@ def test_from_the_readme_to_the_removal(user: Newcomer, settings: Settings, meas
     reached("restored")
 
     user.run(["kubectl delete namespace web"])
-    user.follow(INSTALL, "Remove it")
+    user.follow(INSTALL, "Remove it with kubectl")
     reached("removed")

@@ -8,7 +8,18 @@ from pathlib import Path
 import pytest
 import requests
 
-from e2e.support.documented import COMPOSE, DOWN, LOCAL, OWN, PYTHON, ROOT, UP, CommandRunner, blocks
+from e2e.support.documented import (
+    COMPOSE,
+    DOWN,
+    DOWN_WITH_KUBECTL,
+    LOCAL,
+    OWN,
+    PYTHON,
+    ROOT,
+    UP,
+    CommandRunner,
+    blocks,
+)
 from e2e.support.single_node import typist
 from ha.tests.local_postgres import free_port
 from kube_flask.base.settings import Settings, for_preset
@@ -19,7 +30,7 @@ PAGE = blocks(LOCAL.read_text())
 
 
 def test_every_section_with_commands_is_run_by_a_test() -> None:
-    assert list(PAGE) == [OWN, PYTHON, COMPOSE, *UP, *DOWN]
+    assert list(PAGE) == [OWN, PYTHON, COMPOSE, *UP, *DOWN, DOWN_WITH_KUBECTL]
 
 
 def test_the_minikube_commands_are_redirected_to_the_single_node_kind_cluster() -> None:

@@ -17,6 +17,7 @@ __all__ = [
     "APPLY_STEPS",
     "COMPOSE",
     "DOWN",
+    "DOWN_WITH_KUBECTL",
     "LOCAL",
     "OWN",
     "PYTHON",
@@ -31,11 +32,11 @@ ROOT = Path(__file__).parents[2]
 LOCAL = ROOT / "docs" / "how-to" / "install.md"
 OWN, PYTHON, COMPOSE = "Your own cluster", "Only Python", "docker compose"
 UP = "One node on kind", "One node of your own"
-DOWN = ("Remove it",)
+DOWN, DOWN_WITH_KUBECTL = ("Remove it",), "Remove it with kubectl"
 """Headings of docs/how-to/install.md whose commands are tested.
 
-They are run by docs/tests/test_install_page.py, e2e/test_init_and_deploy.py, e2e/test_compose.py and
-e2e/support/single_node.py.
+They are run by docs/tests/test_install_page.py, e2e/test_init_and_deploy.py, e2e/test_compose.py,
+e2e/test_manual.py and e2e/support/single_node.py.
 """
 APPLY_STEPS = "kube-flask synth --settings my.yaml", "kubectl apply --server-side -f dist"
 """What the tests run where a page says "apply": the cdk8s method of "Change settings" in install.md."""

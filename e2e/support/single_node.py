@@ -51,6 +51,8 @@ def typist(settings: Settings, program: str, tags: dict[str, str]) -> CommandRun
             "--server-side": "--server-side --force-conflicts",
             "minikube image load": f"{program} load docker-image --name {settings.name}",
             "127.0.0.1:30080": f"127.0.0.1:{settings.host_port}",
+            "kube-flask status": f"kube-flask status --context {settings.context}",
+            "kube-flask uninstall": f"kube-flask uninstall --yes --context {settings.context}",
             "kube-flask synth": f"kube-flask synth {sets}",
         },
     )
