@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import logging
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import asdict, dataclass, replace
@@ -44,6 +45,7 @@ from ha.postgres.config.files import render_config
 from ha.postgres.data_directory import Volume, new_tablespace_home
 from ha.postgres.limits.disk_space import MB
 from ha.postgres.sessions.platform_sessions import HOME
+from ha.postgres.tablespaces import bytes_in
 from ha.postgres.version import activate, why_unsupported
 from ha.postgres.wal.wal_names import Ancestor, Segment, ancestors, history_name
 
@@ -74,15 +76,17 @@ ENDS_OF_WAL = (
     "could not find redo location",
 )
 """The errors of a replay that lacks WAL."""
+PROGRESS_S = 10.0
 NOT_FETCHED = "could not restore file"
 TARGET, REPLACED = "restore.json", "restore.replaced"
 """The files on the volume with the recovery target, and with the lineage of the data that the restore replaces."""
 OWN = f"""
 {ARCHIVE};
-ALTER TABLE kube_flask.lineages ADD COLUMN IF NOT EXISTS origin text;
+ALTER TABLE kube_flask.lineages ADD COLUMN IF NOT EXISTS origin text, ADD COLUMN IF NOT EXISTS last_commit timestamptz;
 DELETE FROM kube_flask.epochs;
 DELETE FROM repmgr.nodes;
-INSERT INTO kube_flask.lineages (lineage, origin) VALUES (%(lineage)s, %(origin)s) ON CONFLICT DO NOTHING;
+INSERT INTO kube_flask.lineages (lineage, origin, last_commit)
+    VALUES (%(lineage)s, %(origin)s, pg_last_xact_replay_timestamp()) ON CONFLICT DO NOTHING;
 {OWN_LINEAGE};
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 """
@@ -213,6 +217,8 @@ class Restoring:
         self._look = look
         """Called with PostgreSQL's socket folder while the restored databases run, before any client can connect."""
         self._say = say
+        self._setback, self._progress_at = "", time.monotonic()
+        """The note on an earlier failure, which stays in the status beside the progress."""
         self.tool = ArchiveReader(settings, beat=beat)
         self.fallbacks: list[str] = []
         """What was missing or damaged in the backups that the last restore has passed over."""
@@ -241,15 +247,28 @@ class Restoring:
         if not target.lineage:
             raise Unreachable(self._empty_start.why_not())
         # An attempt can take hours, and would hide the error of the one before for that long.
+        self._setback = ""
         if self._last_failure and self._last_failure[0] == target:
             why = self._last_failure[1]
-            self._say(f"restoring {target.lineage} to {target.at} again; the last attempt failed: {why}")
+            self._note_setback(
+                f"restoring {target.lineage} to {target.at} again; the last attempt failed: {why}"
+            )
         self.fallbacks, self._last_failure = [], None
         try:
             self._restore(target)
         except (Unreachable, CommandFailed) as error:
             self._last_failure = target, failed(error)
             raise
+
+    def _note_setback(self, note: str) -> None:
+        self._setback = note
+        self._say(note)
+
+    def _note_progress(self, describe: Callable[[], str]) -> None:
+        """Put the progress into the status, at most every PROGRESS_S."""
+        if time.monotonic() - self._progress_at >= PROGRESS_S:
+            self._say("; ".join(filter(None, (describe(), self._setback))))
+            self._progress_at = time.monotonic()
 
     def _restore(self, target: RecoveryTarget) -> None:
         wanted, tool = self._read(target), self.tool
@@ -319,7 +338,7 @@ class Restoring:
             else:
                 note = f"restoring {backup.label} failed, trying another backup: {failed(failure)}"
             log.warning("%s", note)
-            self._say(f"restoring {stanza.lineage} to {wanted}: {note}")
+            self._note_setback(f"restoring {stanza.lineage} to {wanted}: {note}")
 
     def _exhausted(self, failure: Exception, gap: Gap | None) -> Exception:
         """Return the error of a restore that has no backup left."""
@@ -392,8 +411,17 @@ class Restoring:
         command = self.tool.restore(stanza.lineage, backup.label, volume.incoming)
         # This pod may lack the backup's tablespace locations, or older data may still use them.
         command.append(f"--tablespace-map-all={new_tablespace_home(volume.spaces)}")
+
+        def copied() -> str:
+            done = bytes_in(volume.incoming, self._beat)
+            return f"restoring {stanza.lineage}: copied {done // MB} of {backup.size // MB} MB from {backup.label}"
+
+        def beat() -> None:
+            self._beat()
+            self._note_progress(copied)
+
         try:
-            run_copy(command, beat=self._beat, unwanted=self._unwanted)
+            run_copy(command, beat=beat, unwanted=self._unwanted)
         except CommandFailed as error:
             if not self.tool.is_damage(error, stanza.lineage):
                 raise
@@ -486,6 +514,10 @@ class Restoring:
         def unwanted() -> str | None:
             # Unlike `beat`, this is called only until the replay ends.
             prefetch.poll()
+            if segment := prefetch.requested:
+                self._note_progress(
+                    lambda: f"restoring {stanza.lineage}: replaying WAL segment {segment.name}"
+                )
             return self._unwanted()
 
         with ExitStack() as running:

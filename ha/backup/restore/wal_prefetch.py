@@ -34,7 +34,7 @@ class WalPrefetch:
         self._fetches: dict[str, subprocess.Popen[bytes]] = {}
         """The running and finished fetches by segment name. One that has failed is not repeated."""
         self.requested: Segment | None = None
-        """After `close`, the segment that PostgreSQL has requested last, if its last request was for a segment."""
+        """The segment that PostgreSQL has requested last. After `close`, it is None unless its last request was for a segment."""
 
     def restore_command(self, fetch: str) -> str:
         """Return a restore_command that notes the requested file, and runs `fetch` unless that file is prefetched."""
@@ -47,6 +47,7 @@ class WalPrefetch:
             self._folder.mkdir(mode=0o700, exist_ok=True)
             if not (last := segment_named((self._folder / REQUESTED).read_text().strip())):
                 return
+            self.requested = last
             ahead = AHEAD if disk_space_of(self._folder).free >= MIN_FREE else 0
             requested, *wanted = (Segment(last.number + n, last.timeline).name for n in range(ahead + 1))
             for name in self._fetches.keys() - {requested, *wanted}:
