@@ -1,12 +1,13 @@
-"""A first start with a wrong image and a wrong storage class is corrected by what `kube-flask status` prints."""
+"""A first start with a wrong image and a wrong storage class is corrected by `deploy`, or by what `status` prints."""
 
+import base64
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from e2e.support.kubectl import Kubectl
-from e2e.support.other_deployment import OtherDeployment, uninstall
+from e2e.support.other_deployment import IN_FIRST_POD, OtherDeployment, uninstall
 from e2e.support.waiting import eventually
 from kube_flask.base.settings import Settings
 from kube_flask.chaos.deadlines import DEADLINES
@@ -49,3 +50,16 @@ def test_status_names_the_commands_that_correct_the_class_and_the_image(other: O
         other.follow(seen.stdout)
         eventually(other.status, lambda done: done.returncode == 0, within=DEADLINES.healthy)
     assert other(*VOLUME) == volume
+
+
+def test_deploy_replaces_the_pods_that_never_started_and_then_the_owner_logs_in(
+    other: OtherDeployment,
+) -> None:
+    assert "nothing was applied" in other.deploy("zones=hard").stdout
+    assert "still waiting" in other.deploy(WRONG_IMAGE, options=["--timeout=20"]).stdout
+    done = other.deploy("databases.shop=", "tls.names=db.example.test", "pgpool.service_type=NodePort")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "the database is ready" in done.stdout
+    assert "from outside the cluster: a node's address, port 3" in done.stdout
+    uri = base64.b64decode(other("get", "secret", "db-shop", "--output=jsonpath={.data.uri}")).decode()
+    assert other(*IN_FIRST_POD, "psql", uri, "-Atc", "SELECT current_user").strip() == "shop"

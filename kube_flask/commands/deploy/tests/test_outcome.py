@@ -58,7 +58,7 @@ def test_the_last_restore_is_read_from_the_data_of_any_release(server):
     kubectl = SimpleNamespace(
         run=lambda *_: "".join(row for (row,) in server.query(f"SELECT r::text FROM ({LAST_RESTORE}) q (r)"))
     )
-    server.query(f"{ARCHIVE}; INSERT INTO kube_flask.lineages VALUES ('a')")
+    server.query(f"CREATE SCHEMA kube_flask; {ARCHIVE}; INSERT INTO kube_flask.lineages VALUES ('a')")
     assert "was not restored" in restored(kubectl, "postgres-0")
     server.query("ALTER TABLE kube_flask.lineages ADD origin text")
     server.query("INSERT INTO kube_flask.lineages VALUES ('b', '2027-01-02 03:04:05+01', 'a at latest')")
