@@ -34,7 +34,7 @@ class WalPrefetch:
         self._fetches: dict[str, subprocess.Popen[bytes]] = {}
         """The running and finished fetches by segment name. One that has failed is not repeated."""
         self.requested: Segment | None = None
-        """The segment that PostgreSQL has requested last. After `close`, it is None unless its last request was for a segment."""
+        """The segment that was requested last; after `close`, None if its last request was for no segment."""
 
     def restore_command(self, fetch: str) -> str:
         """Return a restore_command that notes the requested file, and runs `fetch` unless that file is prefetched."""
