@@ -89,12 +89,17 @@ def backup_mounts(settings: Settings) -> list[k8s.VolumeMount]:
     return [mount(NAME, FOLDER, read_only=True)] if settings.backup.kind != "none" else []
 
 
-def backup_volumes(settings: Settings) -> list[k8s.Volume]:
-    """Return one volume with both Secrets. They are optional, so a missing one cannot keep PostgreSQL from starting."""
+def backup_volumes(settings: Settings, *, optional: bool = True) -> list[k8s.Volume]:
+    """Return one volume with both Secrets.
+
+    A missing one must not keep PostgreSQL from starting. The repository's pod waits for it, or it would crash-loop.
+    """
     if settings.backup.kind == "none":
         return []
     names = [secret_name(settings), settings.backup.credentials]
     sources = [
-        k8s.VolumeProjection(secret=k8s.SecretProjection(name=name, optional=True)) for name in names if name
+        k8s.VolumeProjection(secret=k8s.SecretProjection(name=name, optional=optional))
+        for name in names
+        if name
     ]
     return [k8s.Volume(name=NAME, projected=k8s.ProjectedVolumeSource(sources=sources, default_mode=0o440))]

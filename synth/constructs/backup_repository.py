@@ -61,7 +61,7 @@ def add_backup_repository(chart: Construct, settings: Settings) -> None:
         container,
         volumes=[
             config_volume(settings.named(agent_config.CONFIG_MAP)),
-            *backup_volumes(settings),
+            *backup_volumes(settings, optional=False),
             *tls_volumes(settings),
             empty_dir("run", "16Mi"),
             tmp_volume(),

@@ -84,7 +84,7 @@ def test_instances_and_repository_mount_the_generated_passphrase(volume: Docs) -
         (mount,) = (each for each in pod["containers"][0]["volumeMounts"] if each["name"] == "backup")
         assert Path(mount["mountPath"]) == MOUNTED
         (source,) = next(each for each in pod["volumes"] if each["name"] == "backup")["projected"]["sources"]
-        assert source["secret"] == {"name": "kube-flask-backup", "optional": True}
+        assert source["secret"] == {"name": "kube-flask-backup", "optional": name == "postgres"}
 
 
 def test_the_backup_volume_is_retained_on_deletion(volume: Docs) -> None:
