@@ -215,10 +215,7 @@ class PoolFacts:
     def to_json(self) -> dict[str, Any]:
         """Return the facts as JSON, for /status."""
         truth = self.truth
-        # These keys described pgpool's health check and its search for a primary, which are now off. They stay, with
-        # constant values, for clients that read them.
-        former = {"held": (), "renewing": False, "searching": False, "search_left_s": 0.0, "recalled": False}
-        return {**asdict(self), **former, "truth": truth.name if truth else None}
+        return {**asdict(self), "truth": truth.name if truth else None}
 
 
 def view_primary(view: tuple[Backend, ...]) -> Backend | None:
