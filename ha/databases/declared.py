@@ -18,7 +18,7 @@ from ha.net.kubernetes import ApiError, KubernetesApi
 from ha.postgres.config.derived_parameters import Sizing
 from ha.postgres.config.hba_rules import valid_rules
 
-__all__ = ["CONFIG_MAP", "TODO", "Database", "Declared", "DeclaredSource", "Hosts", "Role"]
+__all__ = ["CONFIG_MAP", "TODO", "Database", "Declared", "DeclaredSource", "Hosts", "Role", "role_keys"]
 
 log = logging.getLogger("ha.declared")
 CONFIG_MAP = "ha"
@@ -149,11 +149,13 @@ def _databases(raw: Mapping[str, Any]) -> dict[str, Database]:
     }
 
 
-def _keys(own: Mapping[str, str], shared: Mapping[str, str], extra: Mapping[str, str]) -> Mapping[str, str]:
-    """Return a role's key templates: those that all roles share, or its own in the ConfigMap of an earlier release."""
-    if not (own and shared):
-        return own
-    user, dbname = own["user"], own["dbname"]
+def role_keys(
+    identity: Mapping[str, str], shared: Mapping[str, str], extra: Mapping[str, str]
+) -> dict[str, str]:
+    """Insert a role's `user` and `dbname` into the key templates that all roles share, and add its extra keys."""
+    if not identity:
+        return {}
+    user, dbname = identity["user"], identity["dbname"]
     keys = {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in shared.items()}
     return keys | {key: keys[other] for key, other in extra.items()}
 
@@ -165,7 +167,7 @@ def _roles(raw: Mapping[str, Any], secrets: Mapping[str, Any]) -> dict[str, Role
     return {
         name: Role(
             secret=one.get("secret", ""),
-            keys=_keys(one.get("keys", {}), shared, one.get("secret_keys", {})),
+            keys=role_keys(one.get("keys", {}), shared, one.get("secret_keys", {})),
             member_of=tuple(one.get("in", ())),
             databases=tuple(one.get("databases", ())),
             connections=one.get("connections", 0),

@@ -16,6 +16,7 @@ from typing import Any
 
 from ha.base.credentials import SettingsError, decoded
 from ha.commands.secret_job import unbound_claims, used_secrets
+from ha.databases.declared import role_keys
 from ha.databases.role_secrets import filled
 from ha.net.kubernetes import ApiError, KubernetesApi
 
@@ -71,9 +72,7 @@ def for_role(templates: dict[str, str], identity: dict[str, Any]) -> dict[str, s
     """
     if "password_from" in identity:
         return {}
-    user, dbname = identity["user"], identity["dbname"]
-    keys = {key: text.replace("{user}", user).replace("{dbname}", dbname) for key, text in templates.items()}
-    return keys | {key: keys[other] for key, other in identity.get("secret_keys", {}).items()}
+    return role_keys(identity, templates, identity.get("secret_keys", {}))
 
 
 def wanted_secrets(logins: dict[str, dict[str, Any]], shared: dict[str, str]) -> dict[str, dict[str, str]]:

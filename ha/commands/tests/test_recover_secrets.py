@@ -15,7 +15,11 @@ from ha.net import tls
 from ha.net.kubernetes import ApiError
 
 KEYS = {"user": "shop", "password": "{plain}", "uri": "postgresql://shop:{password}@rw"}
-DECLARED = {"databases": {}, "roles": {"shop": {"secret": "db-shop", "keys": KEYS}}}
+DECLARED = {
+    "databases": {},
+    "roles": {"shop": {"secret": "db-shop", "keys": {"user": "shop", "dbname": "shop"}}},
+    "role_secrets": {"keys": KEYS},
+}
 BEFORE = {
     "main": {"postgres-password": "super\n", "rotation": "twins", "pcp-password": "pcp"},
     "main-backup": {"user": "backup", "password": "phrase"},

@@ -104,8 +104,8 @@ class NodeStatus:
         progressing_epoch: the followed primary's epoch, if that primary has just reported replication progress.
         free_bytes: the volume's free space; None, like `size_bytes`, if it is unknown.
         limits: the parameter values that a standby must not have lower than its primary, always in the same order.
-        archived: the segment up to which the archive is complete; empty from an older agent that is not primary.
-        started_with: the number of voting instances in synchronous_standby_names; an older agent reports 0.
+        archived: the segment up to which the archive is complete.
+        started_with: the number of voting instances in synchronous_standby_names.
         resizing_to: the number of voting instances after the next switchover.
         advancing: the number of standbys whose replication makes progress, however slowly.
         damage: why this instance cannot open its databases; empty if it can.
@@ -114,13 +114,13 @@ class NodeStatus:
         corrupt: the display names of the first few relations that have a page with a confirmed checksum failure.
         suspect: the databases with a checksum failure whose relation the scan is still searching for.
         verified_ago_s: how long ago the last complete checksum scan began, if it found no damage and none has been
-            found since. None without such a scan of the present data directory, and from an older agent.
-        major: the major version of the data; 0 from an older agent.
+            found since. None without such a scan of the present data directory.
+        major: the major version of the data.
         majors: the major versions that the image can run.
         upgrading: this instance was primary, and is down for a major upgrade.
         reaches: whether each pooler and demo application pod answers this instance, by address.
         site: what ha/site reports; empty without the setting `site`.
-        installation: the installation's identity (ha/backup/identity/); empty from an older agent.
+        installation: the installation's identity (ha/backup/identity/).
 
     """
 
