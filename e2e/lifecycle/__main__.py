@@ -20,6 +20,7 @@ from kube_flask.synth.settings.versions import MAJORS
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 PRODUCT = ("ha", "kube_flask")
+FUTURE = "from __future__ import annotations\n"
 INPUTS = ("Dockerfile", "ha/requirements.txt", "kube_flask/images/major", "e2e/lifecycle/Dockerfile")
 """What the image depends on. The product's sources are mounted, so that a change of them needs no build."""
 ISOLATION = (
@@ -51,7 +52,8 @@ def for_the_images_python(package: Path, copy: Path) -> Path:
     shutil.copytree(package, copy, ignore=shutil.ignore_patterns("tests", "chaos", "offline", "__pycache__"))
     for file in copy.rglob("*.py"):
         # `unparse` puts parentheses around the classes of an `except`.
-        file.write_text(f"from __future__ import annotations\n{ast.unparse(ast.parse(file.read_text()))}\n")
+        text = ast.unparse(ast.parse(file.read_text())).replace(FUTURE, "")
+        file.write_text(FUTURE + text)
     return copy
 
 
