@@ -9,8 +9,8 @@ from kube_flask.base import manifests
 from kube_flask.base.kubectl import Kubectl
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed
-from kube_flask.commands.deploy.readiness import unfinished, wait_until
 from kube_flask.installation.installation import Installation
+from kube_flask.installation.rollout import unfinished, wait_until
 
 __all__ = ["installation", "round_trip", "wait"]
 

@@ -4,7 +4,7 @@ import hashlib
 import json
 import math
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -15,22 +15,24 @@ from kube_flask.commands.deploy import first_backup, objects, outcome, served_na
 from kube_flask.commands.deploy.objects import WORKLOADS, Key, Object
 from kube_flask.commands.deploy.reasons import Reason, why_no_login, why_unhealthy
 from kube_flask.installation import diagnosis, status
-from kube_flask.installation.containers import has_succeeded
 from kube_flask.installation.ha_report import HaReport
 from kube_flask.installation.installation import CONFIG_MAP, STATEFUL_SET, Installation
+from kube_flask.installation.rollout import (
+    JOB_FAILED,
+    JOB_NAME,
+    POLL_S,
+    job_state,
+    unfinished,
+    wait_until,
+    workload_state,
+)
 from kube_flask.synth.settings import Settings
 
-__all__ = ["unfinished", "wait", "wait_until"]
+__all__ = ["wait"]
 
 BACKUP = "backup"
-JOB_NAME = "batch.kubernetes.io/job-name"
-JOB_FAILED = "failed"
-POLL_S = 2.0
 AGENTS_S = 10.0
 """The period of `ha status` during a rollout. Each run takes a second of an instance's CPU."""
-DIAGNOSE_S = 30.0
-"""The period of the search for pods that cannot start. In the first seconds, every pod waits for its volume."""
-WAIT_AGAIN = "the manifests are applied, and Kubernetes continues; run the same command to wait again"
 CORRECT = "the manifests are applied; correct that, and run the same command again"
 
 
@@ -100,7 +102,7 @@ class _Rollout:
             return ""
         awaited = [one for one in self.wanted if one["kind"] in (*WORKLOADS, "Job")]
         live = objects.live(Kubectl(installation.program, log=shell.note), awaited)
-        has_open_job = any(_job(one) for one in live.values() if one["kind"] == "Job")
+        has_open_job = any(job_state(one) for one in live.values() if one["kind"] == "Job")
         rollouts = unfinished(live.values(), _job_pods(shell, installation) if has_open_job else [])
         if f"({JOB_FAILED})" in rollouts:
             for problem in status.start_problems(installation, shell):
@@ -131,7 +133,7 @@ class _Rollout:
         self._replace(diagnosis.outdated_pods(pods, without_data=instances if reason.lacks_data else ""))
         backup = live.get(Key("StatefulSet", self.installation.named(BACKUP), self.installation.namespace))
         # The pod of a backup volume may be slow to start, like any other.
-        is_error = reason.is_error and (backup is None or not _rollout(backup))
+        is_error = reason.is_error and (backup is None or not workload_state(backup))
         if (is_error or reason.needs_person) and diagnosis.is_settled(pods, instances):
             self._failing_since = now if self._failing_since is None else self._failing_since
             if reason.needs_person or now - self._failing_since >= first_backup.PATIENCE_S:
@@ -227,46 +229,6 @@ def _await_first_backup(
     return report
 
 
-def wait_until(
-    shell: Shell,
-    installation: Installation,
-    pending: Callable[[], str],
-    timeout_s: float,
-    advice: str = WAIT_AGAIN,
-) -> None:
-    """Show what `pending` returns until that is empty. Raises StepFailed at the timeout.
-
-    Each reason why pods do not start is reported once. None of them ends the wait, because an autoscaler or a slow
-    registry may still resolve it.
-    """
-    shown, diagnosed_at, reported = "", 0.0, set[str]()
-    for elapsed in attempts(timeout_s, POLL_S):
-        try:
-            if not (awaited := pending()):
-                return
-            if elapsed - diagnosed_at > DIAGNOSE_S:
-                diagnosed_at = elapsed
-                for text in set(map(status.paragraph, status.start_problems(installation, shell))) - reported:
-                    reported.add(text)
-                    shell.announce(text)
-        except (KubectlError, StepFailed) as error:
-            awaited = f"the API server ({getattr(error, 'reason', error)})"
-        if awaited != shown:
-            shell.say(f"waiting for {(shown := awaited)}")
-    raise StepFailed(f"after {timeout_s:g} s, still waiting for {shown}", advice)
-
-
-def unfinished(live: Iterable[Object], job_pods: Iterable[Object] = ()) -> str:
-    """Describe the workloads that are not rolled out and the Jobs that are not complete; empty if there are none."""
-    done = {("Job", pod["metadata"]["labels"][JOB_NAME]) for pod in job_pods if has_succeeded(pod)}
-    return ", ".join(
-        f"{one['metadata']['name']} ({state})"
-        for one in live
-        if (one["kind"], one["metadata"]["name"]) not in done
-        and (state := _job(one) if one["kind"] == "Job" else _rollout(one))
-    )
-
-
 def _job_pods(shell: Shell, installation: Installation) -> list[Object]:
     """Return the pods of the installation's Jobs, or none if the user may not list them."""
     kubectl = installation.kubectl(shell, log_output=False)
@@ -274,25 +236,10 @@ def _job_pods(shell: Shell, installation: Installation) -> list[Object]:
     return list(json.loads(listed)["items"]) if listed else []
 
 
-def _job(job: Object) -> str:
-    conditions = {one["type"] for one in job["status"].get("conditions", ()) if one["status"] == "True"}
-    return "" if "Complete" in conditions else JOB_FAILED if "Failed" in conditions else "running"
-
-
-def _rollout(workload: Object) -> str:
-    state, wanted = workload["status"], workload["spec"]["replicas"]
-    if state.get("observedGeneration", 0) < workload["metadata"]["generation"]:
-        return "starting"
-    total, updated, ready = (state.get(name, 0) for name in ("replicas", "updatedReplicas", "readyReplicas"))
-    if total == updated == ready == wanted:
-        return ""
-    return f"{ready} of {wanted} ready" if total == updated else f"{updated} of {total} updated"
-
-
 def _is_healthy_standby(shell: Shell, installation: Installation) -> bool:
     """Return whether this is a standby site whose instances are rolled out. Raises KubectlError."""
     kubectl = installation.kubectl(shell, log_output=False)
-    if _rollout(kubectl.get("statefulset", installation.named(STATEFUL_SET))):
+    if workload_state(kubectl.get("statefulset", installation.named(STATEFUL_SET))):
         return False
     instances = installation.selector(STATEFUL_SET)
     return status.is_standby_site(kubectl, instances) and status.ha_status(kubectl, instances)[1]

@@ -20,9 +20,8 @@ import pytest
 
 from kube_flask.__main__ import main
 from kube_flask.base.settings import cache_dir
-from kube_flask.commands.deploy import readiness
 from kube_flask.gke import cli, tool
-from kube_flask.installation import up_readiness
+from kube_flask.installation import rollout, up_readiness
 
 FOLDER = Path(__file__).with_name("recorded")
 ON = ("--on", "gke", "--project", "my-shop-1234")
@@ -45,7 +44,7 @@ class Tools:
         self.cache = cache_dir(os.environ) / "gke" / "my-shop-1234_us-central1_kube-flask"
         monkeypatch.setattr(subprocess, "Popen", self.started)
         monkeypatch.setattr(tool, "found", lambda: "all installed")
-        monkeypatch.setattr(readiness, "POLL_S", 0.0)
+        monkeypatch.setattr(rollout, "POLL_S", 0.0)
         monkeypatch.setattr(up_readiness, "round_trip", lambda url: None)
         monkeypatch.setattr(cli.publish, "by_content", self.wanted)
 

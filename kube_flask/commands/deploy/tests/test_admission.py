@@ -5,9 +5,9 @@ import pytest
 from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.commands.deploy.admission import check, judge
 from kube_flask.commands.deploy.objects import Key, by_key
-from kube_flask.commands.deploy.readiness import unfinished
 from kube_flask.commands.deploy.tests.test_preflight import POSTGRES, WANTED
 from kube_flask.installation.pod_dry_run import pod_of
+from kube_flask.installation.rollout import unfinished
 
 POOLERS = Key("Deployment", "pgpool", "kube-flask")
 QUOTA = "exceeded quota: q, requested: {}, used: {}, limited: {}"

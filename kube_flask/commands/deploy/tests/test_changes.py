@@ -7,7 +7,7 @@ import pytest
 
 from kube_flask.commands.deploy.changes import SWITCHOVER, compare
 from kube_flask.commands.deploy.objects import by_key
-from kube_flask.commands.deploy.readiness import unfinished
+from kube_flask.installation.rollout import unfinished
 
 
 def postgres(image="a", replicas=3, status=None, **metadata):

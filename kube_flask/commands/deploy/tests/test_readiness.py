@@ -9,7 +9,7 @@ from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.commands.deploy import readiness
-from kube_flask.installation import status, up_readiness
+from kube_flask.installation import rollout, status, up_readiness
 from kube_flask.installation.diagnosis import Problem
 from kube_flask.installation.installation import Installation
 from kube_flask.synth.settings import Settings as Platform
@@ -30,7 +30,8 @@ def job(*conditions):
 
 @pytest.fixture
 def shell(tmp_path, monkeypatch):
-    monkeypatch.setattr(readiness, "POLL_S", 0.0)
+    for module in (readiness, rollout):
+        monkeypatch.setattr(module, "POLL_S", 0.0)
     shown = []
     shell = Shell(tmp_path / "log", shown.append, shown.append)
     shell.shown = shown
@@ -55,7 +56,7 @@ def answer(monkeypatch):
 
 
 def test_each_change_and_each_stuck_pod_is_shown_once_and_the_wait_continues(shell, monkeypatch):
-    monkeypatch.setattr(readiness, "DIAGNOSE_S", -1.0)
+    monkeypatch.setattr(rollout, "DIAGNOSE_S", -1.0)
     monkeypatch.setattr(status, "start_problems", lambda *_: [Problem("a: no node fits", "")])
     answers = iter(["a", "a", None, "b", ""])
 
@@ -64,7 +65,7 @@ def test_each_change_and_each_stuck_pod_is_shown_once_and_the_wait_continues(she
             raise KubectlError([], "refused")
         return awaited
 
-    readiness.wait_until(shell, INSTALLATION, pending, 60)
+    rollout.wait_until(shell, INSTALLATION, pending, 60)
     waits = ["waiting for a", "waiting for the API server (refused)", "waiting for b"]
     assert shell.shown == ["\nproblem: a: no node fits", *waits]
 
