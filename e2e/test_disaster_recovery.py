@@ -63,6 +63,7 @@ class Operator:
             "-n kube-flask ": f"-n {NAMESPACE} ",
             "namespace kube-flask\n": f"namespace {NAMESPACE}\n",
             "kubectl ": f"kubectl --context={self.settings.context} ",
+            "kube-flask status": f"kube-flask status --context={self.settings.context}",
             "kube-flask synth": "kube-flask synth --preset single-node",
             "--from-file=access-key-id": "--from-file=ca.crt --from-file=access-key-id",
         }
@@ -120,8 +121,8 @@ def install_and_upgrade(operator: Operator, platform: UpgradedDeployment, old_ta
     operator.write_settings(OLD, old_tag)
     (operator.folder / "passphrase.txt").write_text(f"{secrets.token_urlsafe()}\n")
     operator.type(SECRETS.text)
-    # `ha status` may still report the first backup as missing.
-    install = APPLY.rpartition("kubectl")[0]
+    # The status may still report the first backup as missing.
+    install = APPLY.rpartition("until")[0]
     operator.type(install)
     write(platform, "before the upgrade")
     operator.write_settings(NEW, new_tag)

@@ -3,9 +3,7 @@
 e2e/commands/ types them. `pytest docs/tests/test_commands.py -s` prints the counts.
 """
 
-import argparse
 import ast
-import importlib
 import re
 from collections import Counter
 from functools import cache
@@ -26,12 +24,6 @@ ADVICE = """Add each of these commands to e2e/commands/:
 - one that another test reads from the page and runs, that no test can run, or that is only a name:
   ELSEWHERE, LEFT_OUT or NAMES of classes.py.
 """
-PARSING_METHODS = {
-    "parse_args": "parse_args",
-    "parse_known_args": "parse_args",
-    "parse_intermixed_args": "parse_intermixed_args",
-}
-"""Each of argparse's ways to parse, and its form that rejects unknown arguments."""
 PLACEHOLDERS = {"PID": "1", "SECONDS": "1", "N": "1"}
 
 
@@ -103,42 +95,25 @@ def test_another_test_still_runs_its_sections(other):
         assert code in source, f"does {other.test} still run {heading!r}? Update ELSEWHERE in classes.py"
 
 
-class Parsed(BaseException):
-    """Ends a command as soon as it has parsed its arguments."""
-
-
-def parse(words: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Parse a call with the parser that the command itself builds. Raises SystemExit for a usage error."""
+def parse(words: list[str]) -> None:
+    """Parse a call with the command's own parser. Raises SystemExit for a usage error."""
     program, *rest = (PLACEHOLDERS.get(word, word) for word in words)
     if program == "ha":
         arguments.parser().parse_args(rest)
-        return
-    module = kube_flask.parser().parse_args(rest[:1]).module
-    main = importlib.import_module(module).main
-
-    def stop_after(method: str):
-        def stop(parser: argparse.ArgumentParser, given: list[str]) -> None:
-            monkeypatch.undo()
-            raise Parsed(getattr(parser, method)(given))
-
-        return stop
-
-    for name, strict in PARSING_METHODS.items():
-        monkeypatch.setattr(argparse.ArgumentParser, name, stop_after(strict))
-    with pytest.raises(Parsed):
-        main(rest if module == kube_flask.CLUSTER else rest[1:], program)
+    else:
+        kube_flask.parse(kube_flask.parser().parse_args(rest[:1]).command, rest[1:])
 
 
-def test_every_printed_call_of_ha_and_kube_flask_parses(monkeypatch, capsys):
+def test_every_printed_call_of_ha_and_kube_flask_parses(capsys):
     wrong, parsed = [], 0
     for text, kind in classes().items():
         for words in (words for command in variants(text) for words in calls(command) if "…" not in words):
             parsed += 1
             try:
-                parse(words, monkeypatch)
+                parse(words)
             except SystemExit as usage:
                 error = capsys.readouterr().err.strip().rpartition("\n")[2]
-                is_incomplete = re.search("required|expected one argument", error)
+                is_incomplete = re.search("required|expected one argument|name a values file", error)
                 if usage.code and not (kind == "only a name" and is_incomplete):
                     wrong.append(f"{text}: {error}")
     assert not wrong

@@ -5,11 +5,17 @@ A command needs no entry if ha_forms.py has it, or if a test in this folder pass
 
 from dataclasses import dataclass
 
-from e2e.commands.judges import FOLDERS, RESTART
+from e2e.commands.ha_forms import NO_MOVE, NO_UPGRADE
+from e2e.commands.judges import RESTART
 from e2e.commands.user import Expected
 
 __all__ = ["ELSEWHERE", "LEFT_OUT", "NAMES", "ORDINARY", "Elsewhere"]
 
+BACKED_UP = Expected("is complete", is_slow=True)
+MOVES = (
+    *("", " [--json]", " --wait", " restart", " restart --wait", " switch", " switch --disconnect"),
+    *(" reopen", " reopen --without-copy", " stop", " start", " compare"),
+)
 ORDINARY = {
     "kubectl get pods": Expected("postgres-0"),
     "kubectl -n kube-flask get events": Expected(),
@@ -18,21 +24,32 @@ ORDINARY = {
     "kubectl -n kube-flask rollout status statefulset/postgres --timeout=10m": Expected("complete"),
     "kubectl -n kube-flask exec postgres-0 -- postgres --version": Expected("PostgreSQL"),
     "kubectl -n kube-flask exec -it postgres-0 -- ha --help": Expected("switchover"),
-    "kubectl -n kube-flask exec postgres-0 -- ha status": Expected("healthy"),
-    "kubectl -n kube-flask exec postgres-0 -- ha backups": Expected("any time"),
-    "kubectl -n kube-flask exec postgres-0 -- ha reconnect shop": Expected("pooler pod"),
-    "kubectl -n kube-flask exec postgres-0 -- ha switchover": Expected(changes=RESTART),
-    "ha switchover postgres-0": Expected(changes=RESTART),
-    "kubectl -n kube-flask exec postgres-0 -- ha restore --done --yes": Expected(changes=(FOLDERS,)),
     "kubectl annotate pod POD kube-flask/replace-last-": Expected(),
     "kubectl annotate pod POD kube-flask/away-": Expected(),
     "kubectl delete pod POD": Expected(changes=RESTART),
     "kubectl -n kube-flask delete pod postgres-0 --grace-period=0 --force": Expected(changes=RESTART),
-    "kubectl -n kube-flask delete pod -l app.kubernetes.io/name=postgres": Expected(changes=RESTART),
     "kubectl -n kube-flask rollout restart statefulset/postgres": Expected(changes=RESTART),
     "kubectl -n kube-flask rollout restart statefulset": Expected(changes=RESTART),
     "kube-flask status": Expected("healthy"),
-    "kube-flask status --context NAME": Expected("healthy"),
+    "kube-flask psql --database shop --role shop …": Expected(r"current_user\s+-+\s+shop"),
+    "kube-flask status --json": Expected('"healthy": true'),
+    "kube-flask status --decisions": Expected("postgres-0"),
+    "kube-flask switchover": Expected(changes=RESTART),
+    "kube-flask switchover postgres-0": Expected(changes=RESTART),
+    "kube-flask reconnect": Expected("pooler pod"),
+    "kube-flask reconnect shop": Expected("pooler pod"),
+    "kube-flask backup": BACKED_UP,
+    "kube-flask backup --full": BACKED_UP,
+    "kube-flask backup [--full]": BACKED_UP,
+    "kube-flask backup --name before-the-migration": BACKED_UP,
+    "kube-flask backup --namespace kube-flask --installation ''": BACKED_UP,
+    "kube-flask backups --namespace kube-flask --name ''": Expected("any time"),
+    "kube-flask restore --done": Expected("nothing to delete"),
+    "kube-flask unlock": Expected("name the instance", exits=(1,)),
+    "kube-flask upgrade": NO_UPGRADE,
+    "kube-flask upgrade --check": NO_UPGRADE,
+    # e2e/test_move.py runs the steps of a move.
+    **{f"kube-flask move{rest}": NO_MOVE for rest in MOVES},
     "kube-flask sessions": Expected("postgres-0"),
     "kube-flask psql --instance postgres-1 …": Expected("pg_last_wal_replay_lsn"),
     "echo … | kube-flask psql --database shop -- -At": Expected(r"\d\n$"),
@@ -43,12 +60,6 @@ ORDINARY = {
     "kube-flask psql … FROM pg_database'": Expected(r"\d\|postgres"),
     "kube-flask psql -- -c 'ALTER ROLE ALL RESET …": Expected("ALTER ROLE"),
     "kubectl -n kube-flask exec sts/postgres -c postgres -- ha status": Expected("healthy"),
-    "kubectl -n kube-flask exec sts/postgres -c postgres -- ha status --decisions": Expected("postgres-0"),
-    "kubectl -n kube-flask exec sts/postgres -c postgres -- ha backups": Expected("any time"),
-    "kubectl -n kube-flask exec sts/postgres -c postgres -- ha backup --wait": Expected(
-        "is complete", is_slow=True
-    ),
-    "kubectl -n kube-flask exec -it sts/postgres -c postgres -- ha restore --done": Expected(),
     "kubectl get nodes": Expected("Ready"),
     "kubectl -n kube-flask get cronjob restore-test": Expected("False"),
     "kubectl -n kube-flask get secret kube-flask-tls … -enddate": Expected("notAfter="),
@@ -101,7 +112,11 @@ ELSEWHERE = (
             "psql": "command_with(CONNECT, 'psql', 'psql')",
         },
     ),
-    Elsewhere("e2e/test_manual.py", "docs/how-to/install.md", {"Remove it": 'follow(INSTALL, "Remove it")'}),
+    Elsewhere(
+        "e2e/test_manual.py",
+        "docs/how-to/install.md",
+        {"Remove it with kubectl": 'follow(INSTALL, "Remove it with kubectl")'},
+    ),
     Elsewhere("docs/tests/test_install_page.py", "docs/how-to/install.md", {"Only Python": "PAGE[PYTHON]"}),
     Elsewhere("e2e/test_compose.py", "docs/how-to/install.md", {"docker compose": "typist.run(until_down)"}),
     Elsewhere(
@@ -110,6 +125,7 @@ ELSEWHERE = (
         {
             "One node on kind": "run(commands[first])",
             "One node of your own": "by_hand.run(commands[heading])",
+            "Remove it": "for heading in DOWN",
         },
     ),
     Elsewhere(
@@ -179,6 +195,7 @@ LEFT_OUT = {
         "pipx install --python python3.15 git+…",
         "pipx upgrade kube-flask",
         "pipx install --force --python python3.15 git+…",
+        "pip install git+…",
         "pip install .",
         "npm install -g cdk8s-cli",
         "docker login",
@@ -215,8 +232,8 @@ LEFT_OUT = {
 """The commands that no test types as printed, by reason. Here, … may match several commands."""
 
 NAMES = {
-    "ha backups --forget",
-    "ha restore",
+    "kube-flask backups --forget",
+    "kube-flask restore --in-place",
     "helm list",
     "helm rollback",
     "helm test",
@@ -224,18 +241,20 @@ NAMES = {
     "helm upgrade",
     "kube-flask chaos",
     "kube-flask chaos …",
+    "kube-flask clone",
     "kube-flask deploy",
     "kube-flask grow",
     "kube-flask import",
+    "kube-flask load",
     "kube-flask restore",
     "kube-flask rotate --role",
     "kubectl apply",
-    "kubectl apply --force-conflicts",
     "kubectl apply --server-side",
     "kubectl apply --server-side -f",
     "kubectl apply -f",
     "kubectl drain",
     "kubectl exec",
+    "kubectl kube-flask COMMAND",
     "kubectl scale",
     "pg_dump --exclude-schema=repmgr",
     "pg_dump --jobs",

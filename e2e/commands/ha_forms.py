@@ -6,7 +6,7 @@ docs/tests/test_commands.py requires a form for every subcommand, action, option
 from e2e.commands.judges import BACKUPS, EVERYTHING, FOLDERS, RESTART
 from e2e.commands.user import Expected
 
-__all__ = ["IN_A_POOLER_POD", "IN_A_POSTGRESQL_POD", "WRONG_POD"]
+__all__ = ["IN_A_POOLER_POD", "IN_A_POSTGRESQL_POD", "NO_MOVE", "NO_UPGRADE", "WRONG_POD"]
 
 NO_MOVE = Expected(refusal="have no `move`")
 NO_SITE = Expected(refusal="have no `site`")
@@ -62,6 +62,8 @@ IN_A_POSTGRESQL_POD = {
     "ha backup": Expected("ha backup: ", changes=(BACKUPS,)),
     "ha backup --full": Expected("ha backup: ", changes=(BACKUPS,)),
     "ha backup --wait": Expected(is_slow=True),
+    "ha backup --name before": Expected("is complete", is_slow=True),
+    "ha backup --name today": Expected(refusal="would be read as a time", lines=1),
     "ha backups": Expected("any time"),
     "ha backups --forget {lineage}": Expected(refusal="was not deleted"),
     "ha backups --forget {lineage} --yes": Expected(refusal="was not deleted"),
@@ -72,6 +74,7 @@ IN_A_POSTGRESQL_POD = {
     "ha restore --at 2001-01-01": Expected(refusal="not a valid time", lines=1),
     "ha restore --at 2001-01-01T00:00:00Z": Expected(refusal="any time from .* to "),
     "ha restore --at 2001-01-01 --yes": Expected(refusal="not a valid time", lines=1),
+    "ha restore --at 2001-01-01 --wait --ask": Expected(refusal="not a valid time", lines=1),
     "ha restore --at latest --lineage nothing": Expected(refusal="nothing"),
     "ha restore --at latest --lineage {lineage}": Expected(refusal="nothing was done", declines=True),
     "ha switchover": Expected(changes=RESTART),

@@ -106,7 +106,7 @@ def test_ha_unlock_before_the_confirmation(user):
             outcome = interrupt(user, user.filled("ha unlock", pod="postgres-2"), step)
             assert outcome.code, outcome
             assert user.installation.sql("postgres-2", "SELECT pg_is_in_recovery()") != "f"
-        user.type_and_go_on("kubectl -n kube-flask exec -it postgres-2 -- ha unlock", confirms=True)
+        user.type_and_go_on("kube-flask unlock postgres-2 …", confirms=True)
         wait_until_promoted(user)
 
 

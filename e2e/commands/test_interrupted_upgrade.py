@@ -78,6 +78,8 @@ def test_ha_upgrade_after_the_confirmation(user, step):
     user.judge(EVERYTHING)
 
     back = {"20261228-040248-7ec1": lineage}
-    user.type_and_go_on("kubectl … ha restore --at latest --lineage …", back, confirms=True, is_slow=True)
+    user.type_and_go_on(
+        "kube-flask restore --in-place --at latest --lineage …", back, confirms=True, is_slow=True
+    )
     ledger.give_up(began, time.monotonic())
     user.judge(EVERYTHING)

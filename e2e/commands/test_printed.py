@@ -129,7 +129,7 @@ def test_a_dropped_table_is_found_in_the_wal_and_put_back(user):
     restored = user.type("kube-flask restore --table shop.orders --at '2027…", fill, is_slow=True)
     with user.begin("kube-flask psql --database shop --namespace …") as terminal:
         terminal.wait_for("shop=#")
-        terminal.press(re.findall("BEGIN;.*COMMIT;", restored.output)[-1] + " TABLE orders;\n")
+        terminal.press(re.findall("BEGIN;.*COMMIT;", restored.output, re.DOTALL)[-1] + " TABLE orders;\n")
         terminal.wait_for("a lamp")
         terminal.press("\\q\n")
         Expected().check(terminal.finish())
@@ -148,6 +148,13 @@ def test_the_runbooks_find_a_client_stop_it_and_raise_a_quota(user):
         user.installation.kubectl("delete", "deployment/reports", "quota/team-budget")
 
 
+def test_a_dump_is_loaded_for_the_owner(user):
+    user.run("echo 'CREATE TABLE loaded (id int); ALTER TABLE loaded OWNER TO postgres;' > shop.dump")
+    user.type("kube-flask load shop shop.dump", is_slow=True)
+    owner = "SELECT tableowner FROM pg_tables WHERE tablename = 'loaded'"
+    assert user.installation.sql(user.installation.primary(), owner, "shop") == "shop"
+
+
 def test_a_paused_standby_is_resumed(user):
     standby = user.installation.standbys()[0]
     user.installation.sql(standby, "SELECT pg_wal_replay_pause()")
@@ -160,21 +167,26 @@ def test_a_restore_in_place_is_undone_with_every_acknowledged_write(user):
     lineage, target = installation.lineage(), time.monotonic()
     at = installation.write_orders()
     ledger.wait_for_each()
-    user.type_and_go_on("kubectl … ha restore --at '…'", {TIME: at}, confirms=True, is_slow=True)
+    user.type_and_go_on("kube-flask restore --in-place --at '…'", {TIME: at}, confirms=True, is_slow=True)
     announced = ledger.give_up(target, restored := time.monotonic())
     user.judge(EVERYTHING)
     assert announced - ledger.stored(), "the restore has rolled nothing back"
 
     former = {"20261228-040248-7ec1": lineage}
-    user.type_and_go_on("kubectl … ha restore --at latest --lineage …", former, confirms=True, is_slow=True)
+    user.type_and_go_on(
+        "kube-flask restore --in-place --at latest --lineage …", former, confirms=True, is_slow=True
+    )
     ledger.expect_again(announced)
     ledger.give_up(restored, time.monotonic())
     user.judge(EVERYTHING)
-    user.type("kubectl -n kube-flask exec postgres-0 -- ha restore --done --yes", changes=(FOLDERS,))
+    user.type("kube-flask restore --done --yes", changes=(FOLDERS,))
     user.type(
-        "ha restore --at latest [--lineage ID]", {"ID": lineage}, declines=True, refusal="nothing was done"
+        "kube-flask restore --in-place --at latest [--lineage ID]",
+        {"ID": lineage},
+        declines=True,
+        refusal="nothing was done",
     )
-    user.type("ha backups --forget LINEAGE", {"LINEAGE": lineage}, confirms=True, says="was deleted")
+    user.type("kube-flask backups --forget LINEAGE", {"LINEAGE": lineage}, confirms=True, says="was deleted")
 
 
 def test_deleted_annotations_and_objects_come_back_with_an_apply(user):
@@ -194,7 +206,7 @@ def test_a_buckets_passphrase_is_created_from_a_file(user):
 def test_a_deleted_secret_is_restored(user):
     before = user.installation.get("secret/kube-flask-backup")["data"]
     user.installation.kubectl("delete", "secret/kube-flask-backup")
-    user.type("kubectl … ha secrets export |…", says="secret/kube-flask-backup created")
+    user.type("kube-flask restore --secrets", says="secret/kube-flask-backup created")
     # A failed comparison must not print the passphrase.
     is_same = user.installation.get("secret/kube-flask-backup")["data"] == before
     assert is_same

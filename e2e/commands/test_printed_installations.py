@@ -19,6 +19,7 @@ SMALL = {"postgres": {"nodes": 1, "readers": 0}, "pgpool": {"replicas": 1}}
 """Two cores cannot run a third installation of the full size."""
 NO_BUILD = {"kube-flask deploy": "kube-flask deploy --no-build"}
 """The nodes have the images, and there is no registry."""
+YES = {"--delete-data": "--delete-data --yes"}
 BACKUPS = sections(ROOT / "docs" / "how-to" / "backups.md")
 
 
@@ -95,41 +96,41 @@ def test_a_restore_beside_the_cluster(user, second):
     )
     there = {"namespace again": f"namespace {second}", "-n again": f"-n {second}"}
     user.installation.write_orders()
-    user.type("kubectl -n kube-flask exec postgres-0 -- ha backups")
+    user.type("kube-flask backups")
     user.type("kubectl create namespace again", there)
     user.type("kubectl -n again create secret …", there)
     user.type("kube-flask deploy … --out again …", NO_BUILD, is_slow=True)
     user.type("kubectl -n again logs postgres-0", there, says=user.installation.lineage())
     user.run(f"kubectl -n {second} exec postgres-0 -- psql shop -c 'TABLE orders'", says="a lamp")
-    user.type("kubectl annotate namespace again kube-flask/volumes=delete", there)
-    user.type("kubectl delete -f again --ignore-not-found", is_slow=True)
+    user.type("kube-flask uninstall --namespace again …", there | YES, says="still holds", is_slow=True)
+    user.type("kubectl delete namespace again", there, is_slow=True)
+
+
+def test_a_clone_is_made_and_deleted(user, second):
+    there = {"staging": second}
+    user.installation.write_orders()
+    small = "--no-build --set postgres.nodes=1 --set postgres.readers=0 --set pgpool.replicas=1"
+    user.type("kube-flask clone staging", {"staging": f"{second} {small}"}, is_slow=True)
+    user.run(f"kube-flask psql --namespace {second} --database shop -- -c 'TABLE orders'", says="a lamp")
+    user.type("kube-flask uninstall --namespace staging …", there | YES, says="with all data", is_slow=True)
 
 
 def test_a_copy_with_another_name(user):
     write(user, "again.yaml", settings_of_the_copy(user, "A copy with another name"))
     elsewhere = {"-n again": f"-n {NAMESPACE}", "generic ": "generic again-"}
     user.installation.write_orders()
-    user.type("kubectl -n kube-flask exec postgres-0 -- ha backups")
+    user.type("kube-flask backups")
     user.type("kubectl -n again create secret …", elsewhere)
     user.type("kube-flask deploy … --out again …", NO_BUILD, is_slow=True)
     user.run("kubectl exec again-postgres-0 -- psql shop -c 'TABLE orders'", says="a lamp")
-    user.type("kubectl delete -f again", is_slow=True)
-    user.type(
-        "kubectl -n kube-flask delete pvc -l app.kubernetes.io/part-of=again-kube-flask", says="deleted"
-    )
+    user.type("kube-flask uninstall … --name again …", YES, says="with all data", is_slow=True)
     user.run("kubectl get secrets -o name | grep ^secret/again- | xargs kubectl delete")
 
 
 def test_a_named_installation_in_the_same_namespace(user):
     write(user, "shop.yaml", {"name": "shop", "backup": {"kind": "none"}, **SMALL})
     user.type("kube-flask deploy … --out shop", NO_BUILD, is_slow=True)
-    user.type(
-        "kubectl patch validatingwebhookconfiguration kube-flask.shop-keeps-data …",
-        {"kube-flask.": f"{NAMESPACE}."},
-        says="patched",
-    )
-    user.type("kubectl delete -f shop …", says="deleted", is_slow=True)
-    user.type("kubectl -n kube-flask delete pvc,secrets -l …", says="deleted", is_slow=True)
+    user.type("kube-flask uninstall … --name shop …", YES, says="with all data", is_slow=True)
     user.type("kubectl apply --server-side -f dist")
     user.run(f"kubectl get {GUARDS} -l app.kubernetes.io/part-of=shop-kube-flask", says="No resources")
 

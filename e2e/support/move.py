@@ -138,6 +138,7 @@ class Migration:
             "-n kube-flask": f"-n {NAMESPACE}",
             # With --inject, another container is the default one.
             "exec postgres-0 --": "exec postgres-0 -c postgres --",
+            "kube-flask move": f"kube-flask move --context {self.settings.context} --namespace {NAMESPACE}",
             "-n web": f"-n {WEB}",
             "pgpool-rw.kube-flask": f"pgpool-rw.{NAMESPACE}",
             **runner.replaced,
