@@ -13,16 +13,17 @@ from kube_flask.synth.settings.dotted_names import settings_of
 
 __all__ = ["canonical", "canonical_choice"]
 
-WHOLE_NUMBER = re.compile(r"[-+]?(0|[1-9][0-9]{0,17})")
-"""A leading zero may mean an octal number, and a separator thousands or a fraction."""
+WHOLE_NUMBER = re.compile(r"([-+]?(?:0|[1-9][0-9]{0,17}))(?:\.0)?")
+"""A leading zero may mean an octal number, and 3.000 three thousand."""
 
 
 def canonical(value: Any, kind: Any) -> Any:
     """Return the value as the type `kind` wants it. Any other value is returned unchanged, for validation to refuse."""
     if get_origin(kind) is Literal:
         return canonical_choice(value, get_args(kind))
-    if kind in (int, int | None) and isinstance(value, str) and WHOLE_NUMBER.fullmatch(value.strip()):
-        return int(value)
+    if kind in (int, int | None) and isinstance(value, str | float):
+        match = WHOLE_NUMBER.fullmatch(getattr(value, "typed", str(value)).strip())
+        return int(match[1]) if match else value
     if kind is bool and isinstance(value, str):
         return yaml.SafeLoader.bool_values.get(value.strip().lower(), value)
     if get_origin(kind) is tuple and isinstance(value, list):

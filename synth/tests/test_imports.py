@@ -6,7 +6,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 FILES = {
-    ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path
+    ".".join(["kube_flask", *path.relative_to(ROOT).with_suffix("").parts]).removesuffix(".__init__"): path
     for path in (ROOT / "synth").rglob("*.py")
     if "tests" not in path.relative_to(ROOT).parts
 }
@@ -25,9 +25,11 @@ IMPORTS = {module: set(imported(path)) for module, path in FILES.items()}
 
 
 def test_no_other_folder_is_imported():
-    others = {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"synth"}
-    assert "kube_flask" in others
-    found = [(module, name) for module in IMPORTS for name in IMPORTS[module] if name.split(".")[0] in others]
+    folders = {path.parent.name for path in ROOT.glob("*/__init__.py")}
+    assert "kube_flask" in folders
+    ours = [(module, name) for module in IMPORTS for name in IMPORTS[module] if name.split(".")[0] in folders]
+    assert ours
+    found = [(module, name) for module, name in ours if name not in FILES]
     assert found == []
 
 

@@ -73,7 +73,7 @@ def test_another_encoding_is_refused_with_the_cause(tmp_path: Path, encoding: st
     [
         ("zones: HARD\nmin_zones: '3'", "zones: hard\nmin_zones: 3"),
         ("preset: GKE\ntiming: Fast", "preset: gke\ntiming: fast"),
-        ("postgres: {nodes: '1', readers: '2'}", "postgres: {nodes: 1, readers: 2}"),
+        ("postgres: {nodes: '1', readers: 2.0}", "postgres: {nodes: 1, readers: 2}"),
         (
             "pgpool: {node_local: 'True', service_type: nodeport}",
             "pgpool: {node_local: true, service_type: NodePort}",
@@ -194,7 +194,7 @@ INVALID = {
     "postgres: {nodes: 4}": "postgres.nodes is 4; a quorum needs an odd number: choose 1, 3 or 5",
     "postgres: {nodes: 2}": "choose 1, 3 or 5",
     "postgres: {nodes: '03'}": "postgres.nodes is '03'; write a whole number",
-    "postgres: {nodes: 3.0}": "write a whole number",
+    "postgres: {nodes: 3.000}": "write a whole number",
     "postgres: {nodes: true}": "write a whole number",
     "postgres: {nodes: }": "postgres.nodes has no value; write one, or remove the line",
     "postgres: 5": "postgres is a group of settings; give postgres.nodes",

@@ -32,7 +32,7 @@ def test_the_number_in_the_error_is_the_most_that_fit():
 
 @pytest.mark.full
 def test_the_number_of_owners_that_fit_does_not_depend_on_their_names():
-    names = [f"{number:d>40}" for number in range(1001)]
+    names = [f"{number:d>58}" for number in range(1001)]
     assert len(from_mapping({"databases": dict.fromkeys(names[:1000])}).logins) == 1000
     with pytest.raises(UsageError, match="1,001 roles and owners, but the limit is 1,000"):
         from_mapping({"databases": dict.fromkeys(names)})
