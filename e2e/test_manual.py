@@ -63,12 +63,7 @@ def replacements(settings: Settings) -> dict[str, str]:
         # The nodes have the images already.
         "{registry: host/path}": json.dumps(images),
         "--context NAME": f"--context {settings.context} --no-build",
-        "kubectl -n kube-flask exec -it postgres-0 -- ha restore": (
-            f"echo {NAMESPACE} | kubectl -n {NAMESPACE} exec -i postgres-0 -- ha restore"
-        ),
-        "kubectl -n kube-flask exec -it sts/postgres -c postgres -- ha restore": (
-            f"echo {NAMESPACE} | kubectl -n {NAMESPACE} exec -i sts/postgres -c postgres -- ha restore"
-        ),
+        "kube-flask restore": f"echo {NAMESPACE} | kube-flask restore",
         "-n kube-flask": f"-n {NAMESPACE}",
         "kube-flask-keeps-data": f"{NAMESPACE}-keeps-data",
         "namespace kube-flask": f"namespace {NAMESPACE}",
@@ -155,12 +150,11 @@ def restore(user: Newcomer, shop: Application) -> None:
     The restore is in place, because two cores cannot run a third platform. test_restore.py covers restoring to a second
     cluster.
     """
-    user.until(command_with(BACKUPS, BESIDE, "ha backups"), "any time", within=BACKED_UP_S)
+    user.until(command_with(BACKUPS, BESIDE, "kube-flask backups"), "any time", within=BACKED_UP_S)
     recovery_target, _ = user.run([shop.psql_command(CLOCK), shop.psql_command("DROP TABLE orders")]).values()
     back = replace(user, replaced={RECOVERY_TARGET: recovery_target.strip(), **user.replaced})
     back.run([command_with(BACKUPS, PLACE, "--at")])
     back.until(shop.psql_command("TABLE orders"), "a lamp", within=RESTORED_S)
-    back.until(command_with(BACKUPS, PLACE, "ha status"), "", within=RESTORED_S)
     back.run([command_with(BACKUPS, PLACE, "--done")])
 
 
