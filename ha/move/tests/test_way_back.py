@@ -148,7 +148,7 @@ def test_the_manuals_dump_brings_back_a_changed_schema(switched, tmp_path):
     application(target, "ALTER TABLE ledger ADD file oid DEFAULT lo_from_bytea(0, 'a')")
     [block] = sections(PAGE)[WITH_A_DUMP]
     first, rest = block.text.replace("kubectl -n kube-flask exec postgres-0 -- ", "").split(" &&\n", 1)
-    assert first == "ha move reopen --without-copy"
+    assert first == "kube-flask move reopen --without-copy"
     reopen(switched, copies=False)
     variables = {"PGHOST": str(target.folder), "PGPORT": str(target.port), "PGUSER": "postgres"}
     variables["SOURCE"] = f"host={source.folder} port={source.port}"
