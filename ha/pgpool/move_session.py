@@ -83,6 +83,7 @@ class SharedSession:
         self._is_simple_query = False
         self._open_copies = 0
         """The count of COPY FROM STDIN that the source has begun, minus those that the client has ended."""
+        self._has_copy_ended = asyncio.Event()
         self._reported: tuple[bytes | None, ...] = (None,) * len(PARTS)
         self._restored: tuple[bytes, ...] | None = None
         """The settings that the running query of PgBouncer's own leaves."""
@@ -109,6 +110,8 @@ class SharedSession:
             if kind in b"cf":
                 awaits_ready = self._is_simple_query and self._open_copies > 0
                 self._open_copies -= 1
+            if self._open_copies <= 0:
+                self._has_copy_ended.set()
             if awaits_ready:
                 self._may_send.clear()
                 await self._may_send.wait()
@@ -135,6 +138,10 @@ class SharedSession:
         """Copy from the source to PgBouncer. Raises Refusal, OSError and EOFError."""
         while True:
             kind, body = await self._answers.take(b"ZEG")
+            if kind == b"E" and self._open_copies > 0 and error_fields(body).get(b"V") == b"ERROR":
+                # PgBouncer 1.24 would pass the connection on in the middle of one of the client's remaining rows.
+                self._has_copy_ended.clear()
+                await self._has_copy_ended.wait()
             if kind == b"E" and not self._answers.rest:
                 body = error_message(state.explained(error_fields(body)))[5:]
             if kind == b"Z" and body == b"I":
@@ -155,7 +162,7 @@ class SharedSession:
         elif self._restored:
             parts = self._restored
         elif self._may_send.is_set():
-            # A COPY has failed, which has rolled back, and the client is still sending its rows.
+            # A COPY has failed before it read anything, and the client's next Sync is on its way.
             return
         else:
             rows = await self._ask(state.state_query(self._names | self._bound_names))

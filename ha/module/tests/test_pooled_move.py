@@ -200,8 +200,9 @@ def test_copy_works_also_after_a_failed_one(ports):
     mine, copy = ports.pooled(), "COPY public.orders FROM STDIN"
     rows(mine, "TRUNCATE orders; SET search_path = acme")
     with closing(mine.cursor()) as cursor:
-        with pytest.raises(psycopg2.DataError):
-            cursor.copy_expert(copy, io.StringIO("no number\n" + "1\n" * 500_000))
+        for _ in range(10):
+            with pytest.raises(psycopg2.DataError):
+                cursor.copy_expert(copy, io.StringIO("no number\n" + "1\n" * 500_000))
         cursor.copy_expert(copy, io.StringIO("1\n" * 50_000))
     library, connection = ctypes.CDLL(psycopg2._psycopg.__file__), ctypes.c_void_p(mine.pgconn_ptr)
     libpq(mine, "PQexecParams", copy.encode(), 0, None, None, None, None, 0)
