@@ -150,7 +150,7 @@ class DumpLoad:
             return
         with self._connection.cursor() as cursor:
             try:
-                cursor.copy_expert(text, data)  # type: ignore[arg-type]
+                cursor.copy_expert(text, data)
             except psycopg2.Error as error:
                 raise (data.error or error) from None
             self.rows += cursor.rowcount
