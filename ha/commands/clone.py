@@ -22,7 +22,8 @@ from ha.base.pod_guard import Kind, this_pod
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
 from ha.commands.backup import reader
-from ha.commands.restore import RestoreRefused, find_backups, restore
+from ha.commands.restore import RestoreRefused, find_backups
+from ha.commands.restore_steps import affected_instances, carry_out, send_step
 from ha.commands.status import collect, primary_among
 
 __all__ = ["lineages_for", "main", "refresh", "resolve"]
@@ -71,11 +72,21 @@ def resolve(settings: Settings, at: str) -> dict[str, str]:
 
 
 def refresh(settings: Settings, lineage: str, at: str) -> int:
-    """In a clone, start the restore in place, and return the exit code. Raises RestoreRefused and SettingsError."""
+    """In a clone, start the restore in place, and return the exit code. Raises what `resolve` does.
+
+    The old data is deleted at once, because a volume of the source's size may have no space for both.
+    """
     if not settings.backup.read_only:
         raise RestoreRefused(f"the installation in {settings.namespace} is not a clone, so nothing was done")
+    # The clone has its own credentials and images, with which it must be able to restore before it loses its data.
+    find_backups(reader(settings), lineage, parse_point(at), str, _say, search_all=True)
     with redirect_stdout(sys.stderr):
-        return restore(settings, at, lineage, yes=True)
+        if code := carry_out(settings, {"lineage": lineage, "at": at}, None):
+            return code
+    instances = [settings.member(node["name"]) for node in affected_instances(settings)]
+    # A deletion goes on after its request has timed out, and the command's last step checks the result.
+    send_step(settings, instances, {"step": "done"})
+    return 0
 
 
 def _say(text: str) -> None:
