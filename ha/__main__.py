@@ -59,7 +59,9 @@ def _run(args: argparse.Namespace, settings: Settings) -> int:
         case "upgrade":
             from ha.commands.upgrade import upgrade
 
-            waivers = {"no_way_back": args.no_way_back, "trust_functions": args.trust_functions}
+            waivers = {
+                name: getattr(args, name) for name in ("no_way_back", "trust_functions", "recompute_later")
+            }
             return upgrade(settings, check=args.check, yes=args.yes, waivers=waivers)
         case "move":
             from ha.commands.move import move

@@ -97,6 +97,11 @@ def _add_upgrade_command(commands: Subparsers) -> None:
         action="store_true",
         help="upgrade although pg_upgrade may run users' functions as a superuser",
     )
+    upgrade.add_argument(
+        "--recompute-later",
+        action="store_true",
+        help="upgrade although searches can miss rows until you recompute the stored values that the check lists",
+    )
 
 
 def _add_backup_commands(commands: Subparsers) -> None:

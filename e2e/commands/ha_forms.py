@@ -31,7 +31,7 @@ IN_A_POSTGRESQL_POD = {
     "ha unlock --yes --without {primary}": NO_UNLOCK,
     "ha upgrade": NO_UPGRADE,
     "ha upgrade --check": NO_UPGRADE,
-    "ha upgrade --yes --no-way-back --trust-functions": NO_UPGRADE,
+    "ha upgrade --yes --no-way-back --trust-functions --recompute-later": NO_UPGRADE,
     "ha move": NO_MOVE,
     "ha move --json": NO_MOVE,
     "ha move --wait": NO_MOVE,

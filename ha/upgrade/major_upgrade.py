@@ -62,6 +62,7 @@ class Waivers(NamedTuple):
 
     no_way_back: bool = False
     trust_functions: bool = False
+    recompute_later: bool = False
 
 
 NO_WAIVERS = Waivers()
@@ -191,6 +192,8 @@ class MajorUpgrade:
         pg_upgrade.initialize()
         warnings = pg_upgrade.check()
         server, warned = instance.server, warnings.relations
+        tasks = remaining_tasks.text_tasks(server, warned)
+        self._require(*(() if waivers.recompute_later else remaining_tasks.stale_values(tasks)))
         stale = [
             (database, index)
             for database in checks.databases(server)
@@ -203,7 +206,7 @@ class MajorUpgrade:
             pg_upgrade,
             counts,
             warnings.messages,
-            remaining_tasks.text_tasks(server, warned),
+            tasks,
             warned,
             remaining_tasks.icu_version(server),
             [

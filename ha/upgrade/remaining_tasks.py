@@ -7,13 +7,21 @@ newer Unicode version for the builtin provider, and may come with another ICU.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from ha.postgres.server import Server
 from ha.upgrade.checks import databases, in_each_database, query_catalog
 
-__all__ = ["ICU_VERSION", "Index", "icu_version", "stale_indexes", "tasks_after_upgrade", "text_tasks"]
+__all__ = [
+    "ICU_VERSION",
+    "Index",
+    "icu_version",
+    "stale_indexes",
+    "stale_values",
+    "tasks_after_upgrade",
+    "text_tasks",
+]
 
 TEXT_RULES = r"""
 WITH here AS (
@@ -142,6 +150,17 @@ def text_tasks(server: Server, warned: Mapping[str, Collection[int]]) -> list[st
         _task(database, text)
         for database in databases(server)
         for (text,) in query_catalog(server, database, _with_oids(TEXT_TASKS, warned.get(database, ())))
+    ]
+
+
+def stale_values(tasks: Sequence[str]) -> list[str]:
+    """Return a message if there are `text_tasks`. The agent cannot do them, because they run users' code."""
+    if not tasks:
+        return []
+    lines = "".join(f"\n  {task}" for task in tasks)
+    return [
+        "the new version computes some stored values differently, so searches could miss rows: keep the "
+        f"applications stopped until you have done this after the upgrade, and add --recompute-later{lines}"
     ]
 
 

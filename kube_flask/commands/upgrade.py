@@ -21,6 +21,11 @@ def define(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="upgrade although pg_upgrade may run users' functions as a superuser",
     )
+    parser.add_argument(
+        "--recompute-later",
+        action="store_true",
+        help="upgrade although searches can miss rows until you recompute the stored values that the check lists",
+    )
     add_yes_option(parser)
     choice.add_options(parser)
 
@@ -28,7 +33,11 @@ def define(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run `ha upgrade`, and return its exit code."""
     options = flags(
-        check=args.check, no_way_back=args.no_way_back, trust_functions=args.trust_functions, yes=args.yes
+        check=args.check,
+        no_way_back=args.no_way_back,
+        trust_functions=args.trust_functions,
+        recompute_later=args.recompute_later,
+        yes=args.yes,
     )
     invocation = choice.invocation(args, changes=not args.check)
     return run_ha(invocation, ["upgrade", *options], asks=not (args.check or args.yes))

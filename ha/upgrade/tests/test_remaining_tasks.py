@@ -4,7 +4,7 @@ import pytest
 
 from e2e.clients.page import sections
 from e2e.support.documented import ROOT
-from ha.upgrade.remaining_tasks import stale_indexes, text_tasks
+from ha.upgrade.remaining_tasks import stale_indexes, stale_values, text_tasks
 
 pytestmark = pytest.mark.full
 
@@ -51,6 +51,13 @@ def test_only_what_depends_on_text_rules_outside_libc_is_listed(server):
     assert (names(server, "icu"), names(server, "libc")) == ({"search", "trigram", "wrapped", "once"}, set())
     for statement in (RECOMPUTE, tasks[-1]):
         server.run(statement, "icu")
+
+
+def test_stored_values_that_would_be_outdated_stop_the_upgrade(server):
+    tasks = text_tasks(server, {})
+    [problem] = stale_values(tasks)
+    assert "--recompute-later\n  in the database icu: as the role postgres: UPDATE" in problem
+    assert stale_values([task for task in tasks if "database icu" not in task]) == []
 
 
 def test_each_relation_that_pg_upgrade_warns_about_gets_a_task(server):
