@@ -68,7 +68,7 @@ data:
        "id": 2,
        "type": "stat",
        "title": "Primary",
-       "description": "The instance that accepts writes. If there is none, or two, run `ha status` for the reason.",
+       "description": "The instance that accepts writes. If there is none, or two, run `kube-flask status` for the reason.",
        "gridPos": {
         "x": 0,
         "y": 1,
@@ -444,7 +444,7 @@ data:
        "id": 7,
        "type": "stat",
        "title": "Settings not applied",
-       "description": "Database and role settings that could not be applied. `ha status` lists them.",
+       "description": "Database and role settings that could not be applied. `kube-flask status` lists them.",
        "gridPos": {
         "x": 20,
         "y": 1,
@@ -1173,7 +1173,7 @@ data:
        "id": 20,
        "type": "state-timeline",
        "title": "New clients are served",
-       "description": "Whether a new login works, at the primary and through every pooler. If not, `ha status` says why.",
+       "description": "Whether a new login works, at the primary and through every pooler. If not, `kube-flask status` says why.",
        "gridPos": {
         "x": 16,
         "y": 25,

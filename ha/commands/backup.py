@@ -40,6 +40,8 @@ LIMIT_S = 5.0
 STALLED_S = 5.0
 """How long to wait for stalled WAL archiving before the backups are listed."""
 NOT_LISTED = "only its recent WAL was checked for gaps; a restore first checks the WAL that it needs"
+NAME_WIDTH = 66
+"""The most that the column with the backups' names takes. Without it, a long name would cut the labels."""
 MB = 1 << 20
 
 
@@ -120,7 +122,7 @@ def backups(settings: Settings) -> int:
         restorable = {stanza.lineage: tool.spans(stanza) for stanza in stanzas}
     except (CommandFailed, OSError, ValueError) as error:
         return _refused("backups", failed(error))
-    console = Console(width=None if sys.stdout.isatty() else WIDTH)
+    console = Console(width=None if sys.stdout.isatty() else WIDTH + NAME_WIDTH)
     for stanza in stanzas:
         console.print(_summary(stanza, restorable[stanza.lineage]), highlight=False, markup=False)
         if stanza.installation:

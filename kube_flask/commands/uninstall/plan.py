@@ -102,7 +102,10 @@ def plan(installation: Installation, live: Iterable[Object]) -> Plan:
         one for one in of(*CLUSTER_WIDE) if _name(one) == cluster_name(installation, namespace_guard.NAME)
     ]
     config = [one for one in of("ConfigMap") if _name(one) == installation.named(CONFIG_MAP)]
-    others = [one for one in of(*MONITORING, *OTHERS, *CLUSTER_WIDE) if one not in (*guard, *config)]
+    markers = list(filter(_marks_a_secret, of("ConfigMap")))
+    others = [
+        one for one in of(*MONITORING, *OTHERS, *CLUSTER_WIDE) if one not in (*guard, *config, *markers)
+    ]
     marks = {
         mark
         for one in (*config, *of("StatefulSet"))
@@ -114,7 +117,7 @@ def plan(installation: Installation, live: Iterable[Object]) -> Plan:
         [*others, *config],
         guard,
         # Only their names go on to kubectl.
-        [{key: one[key] for key in ("apiVersion", "kind", "metadata")} for one in of("Secret")],
+        [{key: one[key] for key in ("apiVersion", "kind", "metadata")} for one in (*of("Secret"), *markers)],
         of("PersistentVolumeClaim"),
         next((tool for mark, tool in OTHER_TOOLS.items() if mark in marks), ""),
         any(json.loads(one.get("data", {}).get("ha.json", "{}")).get("move") for one in config),
@@ -150,7 +153,7 @@ def _is_own(installation: Installation, one: Object, policies: set[str]) -> bool
         return name.startswith(f"{installation.namespace}.")
     if meta.get("namespace") != installation.namespace:
         return False
-    if kind == "PersistentVolumeClaim":
+    if kind == "PersistentVolumeClaim" or _marks_a_secret(one):
         return True
     if any(owner.get("controller") for owner in owners):
         # A CronJob's Jobs go with it, and a Secret that an operator writes belongs to that operator.
@@ -161,6 +164,12 @@ def _is_own(installation: Installation, one: Object, policies: set[str]) -> bool
     return PLATFORM in meta.get("annotations", {}) or (
         kind == "Job" and labels.get(MANAGED_BY) == "kube-flask"
     )
+
+
+def _marks_a_secret(one: Object) -> bool:
+    """Return whether this is the ConfigMap that a TLS Secret owns. Kubernetes would delete it only a little later."""
+    owners = one["metadata"].get("ownerReferences", ())
+    return one["kind"] == "ConfigMap" and any(owner["kind"] == "Secret" for owner in owners)
 
 
 def _name(one: Object) -> str:

@@ -82,6 +82,12 @@ def test_the_role_for_a_secrets_copy_goes_in_any_namespace():
     assert plan(OURS, [role]).others == [role]
 
 
+def test_the_config_map_that_marks_a_secret_shares_its_fate():
+    marker = labelled("ConfigMap", "kube-flask-tls")
+    marker["metadata"]["ownerReferences"] = [{"kind": "Secret"}]
+    assert (plan(OURS, [marker]).secrets, plan(OURS, [marker]).others) == ([marker], [])
+
+
 def test_kept_volumes_count_as_an_installation_so_that_no_other_is_the_only_one():
     items = [
         labelled("PersistentVolumeClaim", "data-postgres-0", "staging"),
