@@ -205,7 +205,8 @@ def test_only_what_fits_starts_and_an_item_without_a_result_is_not_repeated(minu
 @pytest.mark.parametrize("name", ["TERM", "KILL"])
 def test_the_command_cleans_up_however_its_parent_is_stopped(name):
     child = f"trap 'echo healed; exit' INT; kill -{name} $PPID; for i in $(seq 600); do sleep 0.1; done"
-    parent = f"""from cluster.signals import interrupted_by_signals; from prove.process import run_to_end
+    parent = f"""from kube_flask.base.signals import interrupted_by_signals
+from prove.process import run_to_end
 with interrupted_by_signals(): run_to_end(["sh", "-c", {child!r}], ".", 100)"""
     done = subprocess.run([sys.executable, "-c", parent], capture_output=True, text=True, check=False)
     assert done.stdout == "healed\n"
