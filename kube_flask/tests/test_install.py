@@ -261,6 +261,8 @@ def test_the_package_imports_no_top_level_package_of_the_repository(wheel: Path)
     files = zipfile.ZipFile(wheel)
     assert "kube_flask/py.typed" in files.namelist()
     modules = [name for name in files.namelist() if re.fullmatch(r"kube_flask/(?!data/).*\.py", name)]
+    # This runs in the demo application's pod.
+    modules.remove("kube_flask/chaos/bench/plain_todo.py")
     pattern = re.compile(rf"^ *(from|import) ({'|'.join(FOLDERS)})\b", re.MULTILINE)
     assert [name for name in modules if pattern.search(files.read(name).decode())] == []
 
