@@ -319,7 +319,7 @@ def _expand(name: str, given: SourcedValue) -> dict[str, SourcedValue]:
     if not shorthand:
         names = ", ".join(f"{name}.{one}" for one in settings_of(typing.cast(Any, kind)) if "." not in one)
         raise UsageError(f"{given.source}: {name} is a group of settings; give {names}")
-    given = replace(given, value=canonical(given.value, settings_of(kind)[shorthand[0]]))
+    given = replace(given, value=canonical(given.value, type_of(f"{name}.{shorthand[0]}", given.source)))
     return {f"{name}.{field}": given for field in shorthand}
 
 

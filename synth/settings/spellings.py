@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import is_dataclass
-from typing import Any, Literal, get_args, get_origin
+from typing import Any, Literal, cast, get_args, get_origin
 
 import yaml
 
@@ -29,7 +29,7 @@ def canonical(value: Any, kind: Any) -> Any:
     if get_origin(kind) is tuple and isinstance(value, list):
         return [canonical(item, get_args(kind)[0]) for item in value]
     if is_dataclass(kind) and isinstance(value, dict):
-        fields = settings_of(kind)
+        fields = settings_of(cast(Any, kind))
         return {name: canonical(item, fields.get(name)) for name, item in value.items()}
     return value
 

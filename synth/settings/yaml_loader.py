@@ -72,7 +72,7 @@ class LimitedLoader(yaml.SafeLoader):
 
     def scan_plain(self) -> Any:
         """Refuse a no-break space in place of YAML's syntax, which would silently become part of a key or value."""
-        token = super().scan_plain()  # type: ignore[no-untyped-call]
+        token: Any = super().scan_plain()
         if (
             token.value.startswith((NO_BREAK_SPACE, f"-{NO_BREAK_SPACE}"))
             or f":{NO_BREAK_SPACE}" in token.value

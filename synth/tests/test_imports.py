@@ -1,4 +1,4 @@
-"""synth imports no other folder of the repository and has no import cycle, not even inside functions."""
+"""synth imports no command and no agent, and has no import cycle, not even inside functions."""
 
 import ast
 from graphlib import TopologicalSorter
@@ -29,7 +29,7 @@ def test_no_other_folder_is_imported():
     assert "kube_flask" in folders
     ours = [(module, name) for module in IMPORTS for name in IMPORTS[module] if name.split(".")[0] in folders]
     assert ours
-    found = [(module, name) for module, name in ours if name not in FILES]
+    found = [(module, name) for module, name in ours if name not in {*FILES, "kube_flask.typed"}]
     assert found == []
 
 

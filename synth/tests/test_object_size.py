@@ -17,7 +17,7 @@ def databases(count, **each):
 def test_the_number_in_the_error_is_the_most_that_fit():
     from kube_flask.synth.constructs import agent_config
 
-    names = [f"{number:d>40}" for number in range(100)]
+    names = [f"{number:d>30}" for number in range(100)]
 
     def with_roles(count):
         roles = {f"r{number}": {"databases": names} for number in range(count)}

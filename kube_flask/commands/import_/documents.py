@@ -21,7 +21,7 @@ def read_content(file: Path) -> str:
     data = read_bytes(file)
     try:
         # YAML may be in UTF-16, which `helm get values > FILE` writes in Windows PowerShell.
-        return data.decode(Reader(data).encoding).removeprefix("\N{BYTE ORDER MARK}")  # type: ignore[arg-type]
+        return data.decode(Reader(data).encoding).removeprefix("\N{BYTE ORDER MARK}")
     except ReaderError as error:
         raise UsageError(
             f"{file}: {yaml_loader.NOT_UTF8} ({error.reason}, at position {error.position})"
