@@ -1,17 +1,17 @@
-"""The agents' backup configuration: the section of ha.json, the encryption passphrase and the repository's keys."""
+"""The agents' backup configuration: the section of ha.json, the encryption passphrase and the repository's keys.
+
+`kube-flask clone` imports this module, so it must not import cdk8s, which starts Node.js.
+"""
 
 from __future__ import annotations
 
 from dataclasses import asdict
 from typing import Any
 
-from cdk8s_plus_33 import k8s
-
-from kube_flask.synth.constructs.volumes import mount
 from kube_flask.synth.settings import Settings
 from kube_flask.synth.settings.backup import amazon_region
 
-__all__ = ["NAME", "PORT", "backup_mounts", "backup_volumes", "ha_json_section", "keys", "secret_name"]
+__all__ = ["FOLDER", "NAME", "PORT", "ha_json_section", "keys", "secret_name"]
 
 NAME = "backup"
 """The name of the backup repository's pod, Service and bucket, and of the volume with the backup Secrets."""
@@ -82,24 +82,3 @@ def _repository_path(settings: Settings) -> str:
     if settings.backup.kind == "volume":
         return f"/{settings.cluster}"
     return settings.backup.path or f"/{settings.named(settings.cluster)}"
-
-
-def backup_mounts(settings: Settings) -> list[k8s.VolumeMount]:
-    """Return the mount where ha/backup/repository_config.py reads the passphrase and the bucket's keys."""
-    return [mount(NAME, FOLDER, read_only=True)] if settings.backup.kind != "none" else []
-
-
-def backup_volumes(settings: Settings, *, optional: bool = True) -> list[k8s.Volume]:
-    """Return one volume with both Secrets.
-
-    A missing one must not keep PostgreSQL from starting. The repository's pod waits for it, or it would crash-loop.
-    """
-    if settings.backup.kind == "none":
-        return []
-    names = [secret_name(settings), settings.backup.credentials]
-    sources = [
-        k8s.VolumeProjection(secret=k8s.SecretProjection(name=name, optional=optional))
-        for name in names
-        if name
-    ]
-    return [k8s.Volume(name=NAME, projected=k8s.ProjectedVolumeSource(sources=sources, default_mode=0o440))]

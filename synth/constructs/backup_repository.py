@@ -10,7 +10,8 @@ from cdk8s_plus_33 import k8s
 from constructs import Construct
 
 from kube_flask.synth.constructs import agent_config
-from kube_flask.synth.constructs.backup_config import NAME, PORT, backup_mounts, backup_volumes
+from kube_flask.synth.constructs.backup_config import NAME, PORT
+from kube_flask.synth.constructs.backup_volumes import backup_mounts, backup_volumes
 from kube_flask.synth.constructs.metadata import object_metadata, pod_metadata, selector, selector_labels
 from kube_flask.synth.constructs.pod import CONFIG_DIR, POD_NAME, container_resources, pod_spec
 from kube_flask.synth.constructs.rbac import add_role

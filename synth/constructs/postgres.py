@@ -8,8 +8,8 @@ from constructs import Construct
 from kube_flask.synth.constructs import agent_config, rotation_keys, todo
 from kube_flask.synth.constructs.admission.immutable_settings import storage_annotations, with_policy_metadata
 from kube_flask.synth.constructs.agent_pod import agent_pod
-from kube_flask.synth.constructs.backup_config import backup_mounts, backup_volumes
 from kube_flask.synth.constructs.backup_repository import add_backup_repository
+from kube_flask.synth.constructs.backup_volumes import backup_mounts, backup_volumes
 from kube_flask.synth.constructs.expected_objects import expected_objects_file
 from kube_flask.synth.constructs.exporter import add_exporter
 from kube_flask.synth.constructs.headless_service import add_headless_service

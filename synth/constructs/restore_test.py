@@ -11,7 +11,7 @@ from constructs import Construct
 
 from kube_flask.synth.constructs import agent_config
 from kube_flask.synth.constructs.admission.policy import cluster_metadata
-from kube_flask.synth.constructs.backup_config import backup_mounts, backup_volumes
+from kube_flask.synth.constructs.backup_volumes import backup_mounts, backup_volumes
 from kube_flask.synth.constructs.metadata import object_metadata, pod_metadata
 from kube_flask.synth.constructs.pod import CONFIG_DIR, POD_NAME, SECRETS_DIR, container_resources, pod_spec
 from kube_flask.synth.constructs.security_context import CONTAINER_SECURITY_CONTEXT
