@@ -6,7 +6,7 @@ A command needs no entry if ha_forms.py has it, or if a test in this folder pass
 from dataclasses import dataclass
 
 from e2e.commands.ha_forms import NO_MOVE, NO_UPGRADE
-from e2e.commands.judges import RESTART
+from e2e.commands.judges import FOLDERS, RESTART
 from e2e.commands.user import Expected
 
 __all__ = ["ELSEWHERE", "LEFT_OUT", "NAMES", "ORDINARY", "Elsewhere"]
@@ -44,6 +44,7 @@ ORDINARY = {
     "kube-flask backup --name before-the-migration": BACKED_UP,
     "kube-flask backup --namespace kube-flask --installation ''": BACKED_UP,
     "kube-flask backups --namespace kube-flask --name ''": Expected("any time"),
+    "kube-flask restore --done --yes": Expected(changes=(FOLDERS,)),
     "kube-flask restore --done": Expected("nothing to delete"),
     "kube-flask unlock": Expected("name the instance", exits=(1,)),
     "kube-flask upgrade": NO_UPGRADE,

@@ -121,7 +121,7 @@ def _recovery_target(value: Any) -> Any:
     """Normalize a timestamp to ISO 8601, whether or not YAML parsed it as one. Other values are returned as is."""
     if isinstance(value, str) and (DATE.match(value) or CLOCK.fullmatch(value)):
         try:
-            # `ha backups` prints times with the suffix UTC.
+            # `kube-flask backups` prints times with the suffix UTC.
             value = datetime.fromisoformat(re.sub(r" ?(UTC|GMT)$", "+00:00", value))
         except ValueError:
             raise ValueError(f"is {value!r}; write a time such as 2026-12-20T14:03:00+01:00") from None
@@ -277,7 +277,7 @@ class Restore:
     lineage: Annotated[
         str, Text(LINEAGE, "a lineage that `kube-flask backups` shows, current or none", optional=True)
     ] = ""
-    """The lineage to restore from: `current` for this installation's newest data, or an ID that `ha backups` lists.
+    """The lineage to restore from: `current` for this installation's newest data, or an ID from `kube-flask backups`.
     With `none`, the cluster starts without data. If empty, it does so only if the repository has none of its backups.
     """
     at: Annotated[

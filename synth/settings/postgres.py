@@ -114,7 +114,7 @@ class Postgres:
     docs/reference/interventions.md."""
     version: Number = versions.DEFAULT
     """The major version of PostgreSQL; docs/reference/postgresql.md lists them. Existing data keeps its version until
-    you run `ha upgrade`."""
+    you run `kube-flask upgrade`."""
     lock_tables_for_standbys: Flag = False
     """Whether a standby's long queries hold read locks on the primary, so that VACUUM cannot cancel them; see
     docs/reference/interventions.md."""
