@@ -111,7 +111,7 @@ def installed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., 
     def install(*kubectl: str) -> None:
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-        monkeypatch.setattr(installation, "find", lambda *_: Installation(kubectl, "shop", "test"))
+        monkeypatch.setattr(installation, "find", lambda *_, **__: Installation(kubectl, "shop", "test"))
 
     return install
 

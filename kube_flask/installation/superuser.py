@@ -21,7 +21,6 @@ LOGINS = (
     ("kube_flask.agent", "repmgr"),
     ("kube_flask.agent", "postgres"),
     ("postgres", "template1"),
-    ("kube_flask.agent", "template1"),
 )
 """The superusers and databases that the agent tries in turn, because users can close or drop any of them."""
 REFUSED = re.compile(

@@ -12,8 +12,8 @@ import pytest
 
 from ha.module.tests.conftest import servers
 from ha.tests.local_postgres import await_row, rows, terminated_commit, unacknowledged_commit
+from kube_flask.__main__ import main
 from kube_flask.base.shell import StepFailed
-from kube_flask.commands.sessions import command as sessions
 from kube_flask.commands.sessions import end_session
 from kube_flask.conftest import pod_for
 from kube_flask.installation.activity import read_activity
@@ -68,7 +68,7 @@ def test_without_a_terminal_it_needs_yes(connect, run_sessions):
 @pytest.mark.parametrize("arguments", [["--end", "0"], ["--end", "1; DROP"], ["--end", "9" * 10], ["--yes"]])
 def test_bad_arguments_are_usage_errors(arguments):
     with pytest.raises(SystemExit, match="2"):
-        sessions.main(arguments, "kube-flask sessions")
+        main(["sessions", *arguments])
 
 
 def test_the_platforms_sessions_are_refused(server, connect, run_sessions):
