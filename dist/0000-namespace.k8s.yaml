@@ -29,11 +29,13 @@ metadata:
   name: kube-flask-postgres-nodes
 spec:
   failurePolicy: Fail
+  matchConditions:
+    - expression: oldObject.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^(0[.]([0-9]|1[0-5])[.].*)?$') && !object.metadata.?labels[?'app.kubernetes.io/version'].orValue('').matches('^(0[.]([0-9]|1[0-6])[.].*)?$')
+      name: skips
   matchConstraints:
     objectSelector:
-      matchExpressions:
-        - key: kube-flask/nodes
-          operator: Exists
+      matchLabels:
+        app.kubernetes.io/part-of: kube-flask
     resourceRules:
       - apiGroups:
           - apps
@@ -41,6 +43,9 @@ spec:
           - v1
         operations:
           - UPDATE
+        resourceNames:
+          - postgres
+          - postgres-reader
         resources:
           - statefulsets
         scope: "*"
@@ -50,12 +55,28 @@ spec:
           - v1
         operations:
           - UPDATE
+        resourceNames:
+          - ha
         resources:
           - configmaps
         scope: "*"
+      - apiGroups:
+          - apps
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resourceNames:
+          - pgpool
+        resources:
+          - deployments
+        scope: "*"
+  paramKind:
+    apiVersion: v1
+    kind: Pod
   validations:
-    - expression: "!(has(oldObject.metadata.labels) && 'kube-flask/nodes' in oldObject.metadata.labels) || (has(object.metadata.labels) && 'kube-flask/nodes' in object.metadata.labels && object.metadata.labels['kube-flask/nodes'] == oldObject.metadata.labels['kube-flask/nodes']) || (has(object.metadata.labels) && 'kube-flask/resizable' in object.metadata.labels && 'kube-flask/resizable' in oldObject.metadata.labels)"
-      messageExpression: "'the number of PostgreSQL instances cannot change together with this upgrade: apply it with postgres.nodes ' + oldObject.metadata.labels['kube-flask/nodes'] + ', wait for the rollout, and then change the number'"
+    - expression: "request.kind.kind == 'ConfigMap' ? params == null : dyn(oldObject).?status.?replicas.orValue(0) == 0"
+      messageExpression: "'pods of a release before 0.16.0 are running: upgrade to 0.16.0 first, or stop them; see docs/how-to/upgrade.md#skip-releases'"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -75,6 +96,13 @@ spec:
     namespaceSelector:
       matchLabels:
         kubernetes.io/metadata.name: kube-flask
+  paramRef:
+    namespace: kube-flask
+    parameterNotFoundAction: Allow
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: postgres
+        app.kubernetes.io/part-of: kube-flask
   policyName: kube-flask-postgres-nodes
   validationActions:
     - Deny
@@ -290,7 +318,7 @@ spec:
     kind: Pod
   validations:
     - expression: "!(params != null && !has(params.metadata.deletionTimestamp) && params.?status.?conditions.orValue([]).exists(one, one.type == 'Ready' && one.status == 'True')) || params.metadata.?annotations[?'kube-flask/data-version'].orValue('') == '' || int(object.metadata.?annotations[?'kube-flask/postgres-version'].orValue('')) >= int(params.metadata.?annotations[?'kube-flask/data-version'].orValue(''))"
-      messageExpression: "'the data is from PostgreSQL ' + params.metadata.?annotations[?'kube-flask/data-version'].orValue('') + ': set postgres.version back to that, or first restore the older lineage with ha restore; if that is outdated, run kubectl -n kube-flask annotate pods -l app.kubernetes.io/name=postgres,app.kubernetes.io/part-of=kube-flask kube-flask/data-version-'"
+      messageExpression: "'the data is from PostgreSQL ' + params.metadata.?annotations[?'kube-flask/data-version'].orValue('') + ': set postgres.version back to that, or first restore the older lineage with kube-flask restore --in-place; if that is outdated, run kubectl -n kube-flask annotate pods -l app.kubernetes.io/name=postgres,app.kubernetes.io/part-of=kube-flask kube-flask/data-version-'"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -756,7 +784,7 @@ webhooks:
         port: 443
     failurePolicy: Fail
     matchConditions:
-      - expression: "oldObject.metadata.?annotations[?'kube-flask/volumes'].orValue('') == 'delete' ? false : bool(request.name + ': the namespace was not deleted because it holds all data and passwords. To delete the data of every deployment in it on purpose: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask')"
+      - expression: "oldObject.metadata.?annotations[?'kube-flask/volumes'].orValue('') == 'delete' ? false : bool(request.name + ': the namespace was not deleted because it holds all data and passwords. To delete one installation with its data: kube-flask uninstall --namespace kube-flask --delete-data. To delete everything in it: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask')"
         name: not-annotated
     name: keeps-data.kube-flask.invalid
     objectSelector:
@@ -813,7 +841,7 @@ spec:
         scope: "*"
   validations:
     - expression: "request.kind.kind == 'Namespace' ? oldObject.metadata.?annotations[?'kube-flask/volumes'].orValue('') == 'delete' : !('kube-flask/keeps-data' in oldObject.metadata.?finalizers.orValue([]))"
-      messageExpression: "request.kind.kind == 'Namespace' ? 'the namespace was not deleted because it holds all data and passwords. To delete the data of every deployment in it on purpose: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask' : 'it stays, to protect the namespace from a repeated kubectl delete -f. Leave it to keep the data. To remove it, after which that command CAN DELETE THE DATA without the annotation, first run: kubectl patch validatingwebhookconfiguration kube-flask-keeps-data --patch \"metadata: {finalizers: null}\"'"
+      messageExpression: "request.kind.kind == 'Namespace' ? 'the namespace was not deleted because it holds all data and passwords. To delete one installation with its data: kube-flask uninstall --namespace kube-flask --delete-data. To delete everything in it: kubectl annotate namespace kube-flask kube-flask/volumes=delete && kubectl delete namespace kube-flask' : 'it stays, to protect the namespace from a repeated kubectl delete -f. Leave it to keep the data. To delete the data with it: kube-flask uninstall --namespace kube-flask --delete-data'"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -922,7 +950,7 @@ spec:
         scope: "*"
   validations:
     - expression: "!variables.last || !variables.ready"
-      messageExpression: "request.name + ' is the primary, so the rollout replaces it after the standbys; if its agent cannot reach the API server (see ha status): ' + 'kubectl -n ' + request.namespace + ' annotate pod ' + request.name + ' kube-flask/replace-last-'"
+      messageExpression: "request.name + ' is the primary, so the rollout replaces it after the standbys; if its agent cannot reach the API server (see kube-flask status): ' + 'kubectl -n ' + request.namespace + ' annotate pod ' + request.name + ' kube-flask/replace-last-'"
   variables:
     - expression: has(oldObject.metadata.annotations) && 'kube-flask/replace-last' in oldObject.metadata.annotations && oldObject.metadata.annotations['kube-flask/replace-last'] == 'true'
       name: last
@@ -1037,7 +1065,7 @@ spec:
         scope: "*"
   validations:
     - expression: variables.away == '' || !variables.ready
-      messageExpression: "request.name + ' cannot restart while ' + variables.away + ' is down, so the rollout waits; if the failed instance needs the new settings to start: kubectl -n ' + request.namespace + ' delete pod ' + variables.away.replace(',', '') + '; if ha status shows that it is back: ' + 'kubectl -n ' + request.namespace + ' annotate pod ' + request.name + ' kube-flask/away-'"
+      messageExpression: "request.name + ' cannot restart while ' + variables.away + ' is down, so the rollout waits; if the failed instance needs the new settings to start: kubectl -n ' + request.namespace + ' delete pod ' + variables.away.replace(',', '') + '; if kube-flask status shows that it is back: ' + 'kubectl -n ' + request.namespace + ' annotate pod ' + request.name + ' kube-flask/away-'"
   variables:
     - expression: "has(oldObject.metadata.annotations) && 'kube-flask/away' in oldObject.metadata.annotations ? oldObject.metadata.annotations['kube-flask/away'] : ''"
       name: away

@@ -281,7 +281,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 59e8aed631a8e17f
+        checksum/config: 5a90b387a514b1e5
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: hosts
         kubectl.kubernetes.io/default-container: pgpool
         linkerd.io/inject: disabled

@@ -221,6 +221,7 @@ class BackupDict(TypedDict, total=False):
     service: str
     max_size: str | int | float
     passphrase_secret: str
+    read_only: bool
 
 
 class RestoreDict(TypedDict, total=False):
