@@ -14,7 +14,9 @@ from pathlib import Path
 import yaml
 
 from kube_flask.commands.import_ import live, step_actions
+from kube_flask.commands.import_.anti_affinity import repelled
 from kube_flask.commands.import_.delivery import Delivery, repository
+from kube_flask.commands.import_.documents import read_documents
 from kube_flask.commands.import_.draft import Draft
 from kube_flask.commands.import_.files import chart_folder, release_in
 from kube_flask.commands.import_.migration_folder import folder_of, printed, refuse_foreign, write_folder
@@ -226,7 +228,7 @@ def _require_installed(release: Release, local: LocalChart) -> None:
 
 
 def _synthesized(draft: Draft) -> list[str]:
-    """Generate the manifests, which alone shows that the patches fit, and return synth's warnings."""
+    """Generate the manifests, which alone shows that the patches fit, and return the warnings about them."""
     warnings: list[str] = []
     with tempfile.TemporaryDirectory(prefix="kube-flask-import-") as folder:
         try:
@@ -237,6 +239,8 @@ def _synthesized(draft: Draft) -> list[str]:
             for name in [one for one in patches if f"patches.{one.split('.')[1]}" in str(error)] or patches:
                 draft.refuse(name, str(error))
             return _synthesized(draft)
+        files = sorted(Path(folder).rglob("*.yaml"))
+        warnings += repelled(draft.release, (one for file in files for one in read_documents(file)))
     return [one.removeprefix(f"{MAPPING}: ") for one in warnings if not one.startswith(INFORMATION)]
 
 

@@ -33,7 +33,10 @@ def release_in(
     layers = [one for one in documents if not is_object(one)]
     origin = ", ".join(map(str, files))
     declared = list(declared_releases(objects))
-    if not declared and (rendered := workloads.releases(objects)):
+    rendered = workloads.releases(objects)
+    if not declared and not rendered:
+        _refuse_unread(objects, advice, origin)
+    if not declared and rendered:
         found = [workloads.release_of(objects, one, origin) for one in rendered]
     else:
         declared = [replace(one, origin=f"{one.origin} in {origin}") for one in declared] or [
@@ -92,6 +95,17 @@ def _documents(files: Sequence[Path]) -> tuple[list[Mapping[Any, Any]], list[str
             else:
                 documents.append(one)
     return documents, messages
+
+
+def _refuse_unread(objects: Sequence[Mapping[Any, Any]], advice: Sequence[str], origin: str) -> None:
+    """Refuse documents that give no release. Without them, the values would pass for those of a plain Helm release."""
+    if advice:
+        raise UsageError(advice[0])
+    if kinds := ", ".join(sorted({text(one["kind"]) for one in objects})):
+        raise UsageError(
+            f"{origin}: has no values of Bitnami's postgresql-ha chart in its objects ({kinds}); pass only values "
+            f"files, an Application, a HelmRelease or the output of `helm template`, or {LIVE}"
+        )
 
 
 def _choice(releases: Sequence[Release]) -> str:

@@ -22,6 +22,8 @@ def advice_for_document(document: Mapping[Any, Any]) -> str:
     """Return the advice for a YAML document of another tool, or an empty string."""
     if document.get("kind") == "Kustomization" or items(document.get("helmCharts")):
         return f"is a Kustomization; pass the output of `kustomize build --enable-helm`, or {LIVE}"
+    if document.get("kind") == "ApplicationSet":
+        return f"is an ApplicationSet; pass the Application that it generates, or {LIVE}"
     if document.get("kind") == "HelmChart":
         return f"is a HelmChart; pass the output of `helm template`, or {LIVE}"
     if at(document, "helm.chart") and at(document, "helm.values"):

@@ -12,7 +12,7 @@ from kube_flask.synth.settings import parameters, versions
 from kube_flask.synth.settings.parameter_values import known
 from kube_flask.synth.settings.preloaded_libraries import BUNDLED, PACKAGES
 
-__all__ = ["PARAMETER_KEYS", "translate_configuration"]
+__all__ = ["PARAMETER_KEYS", "parameters_of", "translate_configuration"]
 
 PARAMETER_KEYS = {
     f"postgresql.{key}": (f"POSTGRESQL_{name.upper().replace('.', '_')}", name)
@@ -63,16 +63,21 @@ DERIVED = (
 
 
 def translate_configuration(draft: Draft) -> None:
-    """Translate the parameters, later sources overriding earlier ones as in the chart, and the rules of pg_hba.conf."""
+    """Translate the parameters and the rules of pg_hba.conf."""
+    for name, (key, value) in parameters_of(draft).items():
+        _translate(draft, key, name, value)
+    translate_rules(draft)
+
+
+def parameters_of(draft: Draft) -> dict[str, tuple[str, str]]:
+    """Return each parameter's key and value. Later sources override earlier ones, as in the chart."""
     found: dict[str, tuple[str, str]] = {}
     sources = (_file(draft, "configuration"), _keys(draft), _variables(draft), _file(draft, "extendedConf"))
     for key, name, value in (one for source in sources for one in source):
         if name in found and found[name][0] != key:
             draft.remark(found[name][0], "unnecessary", f"{key} also sets {name}, and wins")
         found[name] = key, value
-    for name, (key, value) in found.items():
-        _translate(draft, key, name, value)
-    translate_rules(draft)
+    return found
 
 
 def _file(draft: Draft, name: str) -> Iterator[tuple[str, str, str]]:
