@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from kube_flask.base.kubectl import Kubectl
+from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.signals import signals_ignored
 from kube_flask.base.steps import duration
@@ -32,6 +32,8 @@ NEVER_READY = {"conditionType": "kube-flask/never"}
 """A readiness gate that nothing sets. It keeps the pods out of a Service that selects a user's label."""
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 RESOURCES = {"cpu": "50m", "memory": "64Mi"}
+AUTOPILOT_RESOURCES = {"cpu": "500m", "memory": "512Mi"}
+"""GKE Autopilot refuses a pod with required anti-affinity that requests less. Other clusters may not have that free."""
 TIMEOUT_S, POLL_S = 300.0, 2.0
 """The timeout leaves an autoscaler time to add a node."""
 REMOVAL_TIMEOUT_S = 300.0
@@ -138,13 +140,22 @@ class Trial:
         try:
             for name, group in zip(self._names, groups, strict=False):
                 self._delete_stateful_sets()
-                manifest = trial_stateful_set(group.original, name, group.template, group.replicas)
-                self.kubectl.run("create", "--filename=-", stdin=json.dumps(manifest))
+                self._create(trial_stateful_set(group.original, name, group.template, group.replicas))
                 self._wait(group.template, group.replicas)
         finally:
             self.shell.say("removing the trial volumes")
             with signals_ignored():
                 self.remove()
+
+    def _create(self, manifest: dict[str, Any]) -> None:
+        try:
+            self.kubectl.run("create", "--filename=-", stdin=json.dumps(manifest))
+        except KubectlError as refusal:
+            if "autopilot" not in refusal.stderr.lower():
+                raise
+            [container] = manifest["spec"]["template"]["spec"]["containers"]
+            container["resources"] = {"requests": AUTOPILOT_RESOURCES, "limits": AUTOPILOT_RESOURCES}
+            self.kubectl.run("create", "--filename=-", stdin=json.dumps(manifest))
 
     def _wait(self, template: Template, replicas: int) -> None:
         shown = ""

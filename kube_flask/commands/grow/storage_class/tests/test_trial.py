@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
+from kube_flask.base.kubectl import KubectlError
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.volumes import Template
 from kube_flask.commands.grow.storage_class.trial import (
@@ -71,6 +72,29 @@ def test_the_voting_instances_claims_stay_while_the_read_replicas_are_tried(tmp_
         *("create volume-trial", "delete statefulsets", "create volume-trial-2", "delete statefulsets"),
         "delete persistentvolumeclaims",
     ]
+
+
+@pytest.mark.parametrize(
+    ("refusal", "requests"),
+    [
+        ("denied by autogke-pod-limit-constraints: below the Autopilot minimum", ["50m", "500m"]),
+        ("quota", ["50m"]),
+    ],
+)
+def test_only_autopilots_refusal_raises_the_cpu_request(tmp_path, original, refusal, requests):
+    sent = []
+
+    def run(verb, *_, stdin="", **__):
+        if verb == "create":
+            [container] = json.loads(stdin)["spec"]["template"]["spec"]["containers"]
+            sent.append(container["resources"]["requests"]["cpu"])
+            raise KubectlError([verb], "refused", 1, stderr=refusal)
+
+    kubectl = SimpleNamespace(run=run, get=lambda *_: {"items": []}, try_run=lambda *_: None)
+    trial = Trial(Installation((), "db", "shop"), kubectl, Shell(tmp_path / "log"))
+    with pytest.raises(KubectlError):
+        trial.run([Group(original, Template("15Gi", "fast"), 3)])
+    assert sent == requests
 
 
 def volume(policy="Retain", annotations=(), claim="data-volume-trial-0", namespace="db"):
