@@ -129,9 +129,13 @@ def push(shell: Shell, wanted: Mapping[str, str]) -> None:
         StepFailed: a push failed.
 
     """
+    repositories = ", ".join(reference.partition("/")[2].partition(":")[0] for reference in wanted.values())
+    create = f"if the registry creates no repository on a push, as with Amazon ECR, create {repositories}"
     for reference in wanted.values():
         shell.say(f"docker push {reference}")
-        shell.run(["docker", "push", reference], advice=f"docker login {reference.partition('/')[0]}")
+        shell.run(
+            ["docker", "push", reference], advice=f"docker login {reference.partition('/')[0]}; {create}"
+        )
 
 
 def build(
