@@ -95,8 +95,8 @@ def default_signals() -> Iterator[None]:
 def new_database(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Path], None]:
     """Return a function that creates a fresh PostgreSQL data directory at a given path.
 
-    Socket connections are trusted, and TCP connections need a password. initdb takes a second, so the first process of
-    a test run creates a template and all others copy it.
+    Socket connections are trusted, and TCP connections need a password. Data checksums are off. initdb takes a second,
+    so the first process of a test run creates a template and all others copy it.
     """
     if not INITDB:
         pytest.skip("PostgreSQL is not installed under /usr/lib/postgresql")
@@ -120,7 +120,9 @@ def _make(data: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="new-pg-") as aside:
         if user:
             shutil.chown(aside, user)
-        initdb = [INITDB[-1], f"--pgdata={aside}/data", *OPTIONS, *AUTH]
+        # PostgreSQL 18 enables checksums by default. The tests must get the same directory from every version.
+        checksums = ["--no-data-checksums"] if float(INITDB[-1].parents[1].name) >= 18 else []
+        initdb = [INITDB[-1], f"--pgdata={aside}/data", *OPTIONS, *AUTH, *checksums]
         subprocess.run(initdb, user=user, check=True, stdout=subprocess.DEVNULL)
         _copy(Path(aside, "data"), data)
 

@@ -84,3 +84,8 @@ def test_the_choice_of_the_release(
     environment = {"PATH": os.environ["PATH"], **variables}
     done = subprocess.run(["bash", "-ec", "\n".join(lines)], cwd=tmp_path, env=environment, check=False)
     assert (done.returncode, (tmp_path / "output").read_text().strip().removeprefix("tag=")) == expected
+
+
+def test_every_job_pins_its_runner() -> None:
+    runners = {job["runs-on"] for job in JOBS if "uses" not in job}
+    assert runners == {"ubuntu-24.04"}

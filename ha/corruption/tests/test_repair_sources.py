@@ -57,7 +57,7 @@ def servers(new_database, monkeypatch):
         for each in found:
             stack.callback(each.crash)
         subprocess.run(
-            ["pg_checksums", "--enable", "--no-sync", primary.data], capture_output=True, check=False
+            ["pg_checksums", "--enable", "--no-sync", primary.data], capture_output=True, check=True
         )
         subprocess.run(["pg_resetwal", "--wal-segsize=16", primary.data], capture_output=True, check=True)
         (primary.data / "postgresql.conf").write_text(f"{CONFIG}kube_flask.epoch = {EPOCH}\n")
