@@ -41,18 +41,17 @@ PRESETS: dict[str, dict[str, Any]] = {
         "anti_affinity": "soft",
         "todo": {**SMALL["todo"], "resources": {**SMALL["todo"]["resources"], "cpu": "40m"}},
     },
-    # Nodes with 2 cores and 8 GiB (e2-standard-2, the default of `kube-flask up --on gke`), of which GKE leaves
-    # 1.6 cores to pods. A node fits one postgres and one pgpool pod, or one pgpool pod, the todo pods and a chaos run's
-    # clients. A rollout's surge pods fit on the fourth node.
+    # Nodes with 2 cores and 8 GiB (e2-standard-2, the default of `kube-flask up --on gke`). GKE leaves 1.5 cores of
+    # each to pods, and its own Deployments take up to half of that on some nodes. No pod has a CPU limit.
     "gke": {
         # GKE's built-in StorageClass for balanced persistent disks, provisioned in the zone of the pod.
         "storage": {"class_name": "standard-rwo", "size": "20Gi"},
         "zones": "hard",
         "postgres": {
             "shared_buffers_mb": 1024,
-            "resources": {"cpu": "1", "memory": "4Gi", "memory_limit": "6Gi"},
+            "resources": {"cpu": "750m", "memory": "4Gi", "memory_limit": "6Gi"},
         },
-        "pgpool": {"resources": {"cpu": "500m", "memory": "512Mi", "memory_limit": "1Gi"}},
+        "pgpool": {"resources": {"cpu": "250m", "memory": "512Mi", "memory_limit": "1Gi"}},
         # The class and the policy apply only if the user asks for a load balancer.
         # Three replicas, because with externalTrafficPolicy Local only nodes that run one receive traffic. With this
         # class and policy, the load balancer checks nodes every 3 s and removes one after 2 failures (ingress-gce,
@@ -61,7 +60,7 @@ PRESETS: dict[str, dict[str, Any]] = {
             "replicas": 3,
             "load_balancer_class": "networking.gke.io/l4-regional-external",
             "external_traffic": "Local",
-            "resources": {"cpu": "250m", "memory": "256Mi", "memory_limit": "512Mi"},
+            "resources": {"cpu": "100m", "memory": "256Mi", "memory_limit": "512Mi"},
         },
     },
 }

@@ -17,6 +17,7 @@ from ha.base.settings import Settings as AgentSettings
 from ha.net.certificate_reload import CERTIFICATE, KEY
 from ha.net.tls import CA_FILE, MOUNTED
 from kube_flask.gke.settings import GkeSettings
+from kube_flask.gke.tests import capacity
 from kube_flask.synth.output import write
 from kube_flask.synth.settings.load import load
 from kube_flask.synth.settings.quantity import cpu_cores, memory_mb
@@ -190,12 +191,21 @@ def test_on_gke_load_balancer_health_checks_remove_a_failed_node(variant: Varian
     assert variant("gke").one("Deployment", "todo")["spec"]["replicas"] == 3
 
 
-@pytest.mark.parametrize("pods", [("postgres", "pgpool"), ("pgpool", "todo", "todo")])
-def test_on_gke_the_pods_fit_the_default_machine_type(variant: Variant, pods: tuple[str, ...]) -> None:
+@pytest.mark.parametrize(
+    ("pods", "others_m"),
+    [
+        (("postgres", "pgpool", "todo", "backup"), capacity.KUBE_DNS_M),
+        (("postgres",), capacity.DEPLOYMENTS_M),
+        # A node without an instance also has a rollout's surge pod, or the clients of a chaos run.
+        (("pgpool", "pgpool", "todo", "backup"), capacity.DEPLOYMENTS_M),
+    ],
+)
+def test_on_gke_the_pods_fit_beside_gkes_own(variant: Variant, pods: tuple[str, ...], others_m: int) -> None:
     requested = {p.name: p.container["resources"]["requests"] for p in variant("gke").pods}
-    # A node has 4 GiB of memory per core. GKE and Kubernetes reserve a quarter of the memory and up to 375m of CPU.
+    free_m = capacity.FREE_M - capacity.CHAOS_SHELL_M - others_m
+    assert sum(cpu_cores(requested[name]["cpu"]) for name in pods) * 1000 <= free_m
+    # A node has 4 GiB of memory per core, of which GKE and Kubernetes reserve a quarter.
     cores = int(GkeSettings.machine_type.rpartition("-")[2])
-    assert sum(cpu_cores(requested[name]["cpu"]) for name in pods) <= cores - 0.375
     assert sum(memory_mb(requested[name]["memory"]) for name in pods) <= cores * 3 * 1024
 
 
