@@ -51,7 +51,7 @@ images: $(PROGRAM) ## build the three images [REGISTRY=host/path also pushes the
 synth: $(PROGRAM) .make/node ## write the manifests for the default settings to dist/ (ignores my.yaml)
 	@PATH="$(NODE):$$PATH" CDK8S_CHECK_UPGRADE=false node_modules/.bin/cdk8s synth --app 'bash synth/cdk8s_app.sh --defaults'
 lint: $(PROGRAM) ## run ruff on all code, and mypy on all code except tests
-	@$(PY) -m ruff check . && $(PY) -m ruff format --check . && $(PY) -m mypy
+	@$(PY) -m ruff check . && $(PY) -m ruff format --check . && $(PY) -m mypy && $(PY) -m mypy --python-version 3.13 -p app -p ha
 unit: $(PROGRAM) .make/node ## run the tests that need no Docker, on all cores [ARGS='-k quiet' selects tests]
 ifdef IN_GROUPS
 	@echo "running $(GROUPS); each reports when it ends"

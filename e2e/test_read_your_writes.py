@@ -48,7 +48,7 @@ class Client:
                 connection.request(method, path, json.dumps(counts), headers | {"Todo-Seen": self._seen})
                 answer = connection.getresponse()
                 text = answer.read()
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 connection.close()
             else:
                 if answer.status < 500:

@@ -106,7 +106,7 @@ class StatusObserver:
         try:
             report = json.loads(stdout)
             return Status(member, at, took, report["healthy"], tuple(report["why"]))
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             printed = " ".join((stderr or stdout).split())[-200:]
             return Status(member, at, took, error=printed or "no output")
 

@@ -227,7 +227,7 @@ def is_results_file(path: Path) -> bool:
     try:
         with path.open() as file:
             first = json.loads(file.readline())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return isinstance(first, dict) and "verdict" in first
 

@@ -117,7 +117,7 @@ def judge_agents(output: str, pod: str, members: int) -> list[str]:
         problems = [why for why in status["why"] if why not in status.get("workload", ())]
         unknown = len(status["nodes"]) < members
         return [*(f"{why}." for why in problems), *([UNKNOWN] if unknown else [])]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return [f"`ha status` in {pod} printed {' '.join(output.split())[:200]!r}."]
 
 

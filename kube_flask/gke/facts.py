@@ -166,7 +166,7 @@ def _claim(description: str) -> str:
     try:
         fields = json.loads(description)
         return f"{fields[f'{CLAIM}namespace']}/{fields[f'{CLAIM}name']}"
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return ""
 
 

@@ -79,7 +79,7 @@ class HaReport:
                 tuple(report["workload"]),
                 tuple(report["warnings"]),
             )
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return cls(problems=(output.strip().partition("\n")[0] or "`kube-flask status` printed nothing",))
 
     @property

@@ -1,6 +1,8 @@
 """The folders of kube_flask/ are layers. Each imports only from lower layers, so it can be read without the others."""
 
 import ast
+import subprocess
+import sys
 from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -54,6 +56,26 @@ def test_synth_uses_no_other_folder_and_chaos_no_command() -> None:
 
 def test_there_is_no_import_cycle() -> None:
     TopologicalSorter({file: IMPORTS[file] for file in FILES if FILES[file] in FOLDERS}).prepare()
+
+
+@pytest.mark.full
+def test_ruff_holds_all_that_the_chaos_clients_import_in_a_pod_to_its_python() -> None:
+    files, new = set[Path](), {PACKAGE / "chaos/targets/clients_in_pod.py"}
+    only_for_annotations = {PACKAGE / "chaos/experiment.py"}
+    while new:
+        files |= new
+        new = {other for file in new for other in IMPORTS[file]} - files - only_for_annotations
+
+    def is_held(file: Path) -> bool:
+        ruff = [sys.executable, "-m", "ruff", "check", f"--stdin-filename={file.resolve()}"]
+        newer_syntax = "try: pass\nexcept A, B: pass\n"
+        done = subprocess.run(
+            ruff, input=newer_syntax, cwd=IMPORT_ROOT, capture_output=True, text=True, check=False
+        )
+        return "on Python 3.13" in done.stdout
+
+    assert [file for file in files if not is_held(file)] == []
+    assert not is_held(PACKAGE / "__main__.py")
 
 
 def test_a_commands_module_is_named_after_it() -> None:

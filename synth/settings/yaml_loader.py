@@ -84,7 +84,7 @@ class LimitedLoader(yaml.SafeLoader):
         """Report the place of a value such as 2026-13-45 or `!!bool maybe`, which PyYAML does not."""
         try:
             return super().construct_object(node, deep)
-        except (ValueError, LookupError, AttributeError):
+        except ValueError, LookupError, AttributeError:
             raise ConstructorError(None, None, "the value does not fit its type", node.start_mark) from None
 
 

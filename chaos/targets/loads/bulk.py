@@ -83,7 +83,7 @@ class BulkLoad:
         cursor.execute(statement, values or None)
         try:
             _wait(conn, LEAST_S + S_PER_MB * self.size_mb, stop)
-        except (TimeoutError, _Stopped):
+        except TimeoutError, _Stopped:
             # The server would otherwise finish the statement for a client that has gone.
             with suppress(psycopg2.Error):
                 conn.cancel()

@@ -30,7 +30,7 @@ def problem(secret: str, public: Mapping[str, str], names: Sequence[str] = ()) -
     for key in KEYS:
         try:
             certificates[key] = x509.load_pem_x509_certificates(public[key].encode())
-        except (ValueError, x509.InvalidVersion):
+        except ValueError, x509.InvalidVersion:
             what = f"the Secret {secret} has no certificate in the key {key}, or a damaged one"
             return Problem(what, "put it there in PEM format, because the pods verify each other with it")
     leaf, *intermediates = certificates["tls.crt"]
@@ -61,7 +61,7 @@ def _is_trusted(
 def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 
@@ -69,6 +69,6 @@ def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool
 def _hosts(certificate: x509.Certificate) -> set[str]:
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+    except x509.ExtensionNotFound, x509.DuplicateExtension, ValueError:
         return set()
     return {name.lower() for name in names.get_values_for_type(x509.DNSName)}

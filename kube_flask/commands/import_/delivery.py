@@ -51,7 +51,7 @@ def repository() -> Repository | None:
             ).strip()
             for one in queries
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     scheme, _, address = url.partition("://")
     # The address of a clone can contain a token.

@@ -47,7 +47,7 @@ def read_chart(path: Path, without: Path) -> LocalChart:
             files = _folder(path, without.resolve()) if (path / "Chart.yaml").is_file() else {}
         else:
             files = _archive(path)
-    except (tarfile.TarError, EOFError, zlib.error):
+    except tarfile.TarError, EOFError, zlib.error:
         files = {}
     except OSError as error:
         raise UsageError(f"--chart {path}: cannot be read ({error.strerror or error})") from None

@@ -77,7 +77,7 @@ def _upgrade(rendered: str) -> str:
     """Return the manifests within the JSON of a Helm release, or nothing for other input."""
     try:
         return text(at(json.loads(rendered), "manifest"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
 
 

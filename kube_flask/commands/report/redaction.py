@@ -95,7 +95,7 @@ class Redactor:
     patterns: tuple[re.Pattern[str], ...] = PATTERNS
 
     @classmethod
-    def of(cls, values: Iterable[str]) -> "Redactor":
+    def of(cls, values: Iterable[str]) -> Redactor:
         """Return a redactor that also knows these values."""
         spellings = {one for value in values for one in _spellings(value)}
         short = {one for one in spellings if len(one) < SHORT}

@@ -67,7 +67,7 @@ class PlatformRotation:
     roles: Mapping[str, Any]
 
     @classmethod
-    def of(cls, pods: Pods, secret: str, declared: Mapping[str, Any]) -> "PlatformRotation":
+    def of(cls, pods: Pods, secret: str, declared: Mapping[str, Any]) -> PlatformRotation:
         """Determine which roles to rotate. Raises StepFailed."""
         roles = {TODO: declared[TODO]} if TODO in declared and not declared[TODO]["secret"] else {}
         if EXPORTER in declared and pods.get("statefulset", pods.installation.named(EXPORTER)):

@@ -35,7 +35,7 @@ def _no_docker(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Replace the container with a process that prints pgbench's output and keeps running."""
     started: list[subprocess.Popen[str]] = []
 
-    def start(*arguments: object) -> "subprocess.Popen[str]":
+    def start(*arguments: object) -> subprocess.Popen[str]:
         pipe = subprocess.PIPE
         started.append(
             subprocess.Popen(["sh", "-c", f"echo '{PGBENCH_OUTPUT}'; exec sleep 60"], stdout=pipe, text=True)
