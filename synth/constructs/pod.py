@@ -38,6 +38,7 @@ DNS_CONFIG = k8s.PodDnsConfig(
         k8s.PodDnsConfigOption(name="attempts", value="3"),
     ]
 )
+ARCHITECTURE = "kubernetes.io/arch"
 NODE_FAILURE_TAINTS = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
 REPLACE_AFTER_S = 30
 """How long a stateless pod stays on a node that Kubernetes has marked as failed. The default is 300 s."""
@@ -80,6 +81,13 @@ def pod_spec(
     """
     default = "default" if may_have_had_account else None
     tolerations = [*map(_toleration, pods.tolerations), *(_short_tolerations(pods) if is_stateless else ())]
+    node_selector = dict(pods.node_selector)
+    if settings.images.platform == "linux/arm64":
+        # GKE taints its Arm nodes, and the images run on no others.
+        tolerations.append(
+            k8s.Toleration(key=ARCHITECTURE, operator="Equal", value="arm64", effect="NoSchedule")
+        )
+        node_selector.setdefault(ARCHITECTURE, "arm64")
     pull = settings.images.pull_secret
     return k8s.PodSpec(
         init_containers=[init_container] if init_container else None,
@@ -96,7 +104,7 @@ def pod_spec(
         restart_policy=restart_policy,
         security_context=POD_SECURITY_CONTEXT,
         termination_grace_period_seconds=grace_s,
-        node_selector=dict(pods.node_selector) or None,
+        node_selector=node_selector or None,
         tolerations=tolerations or None,
         priority_class_name=pods.priority_class or None,
     )
