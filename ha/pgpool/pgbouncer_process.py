@@ -41,6 +41,7 @@ from ha.postgres.sessions.sql import QueryFailed, wait
 __all__ = [
     "AUTH_FILE",
     "CONSOLE",
+    "NO_PASSWORD",
     "WAIT_S",
     "Pgbouncer",
     "Redirects",
@@ -51,6 +52,11 @@ __all__ = [
 log = logging.getLogger("ha.pooled")
 PGBOUNCER = "/usr/sbin/pgbouncer"
 INI, AUTH_FILE = "pgbouncer.ini", "pgbouncer.txt"
+NO_PASSWORD = f"SCRAM-SHA-256$4096:{'A' * 22}==${'A' * 43}=:{'A' * 43}="
+"""A verifier whose keys are zero, so no password fits it.
+
+PgBouncer before 1.26.2 accepts the empty password for each name that it knows but has no password for.
+"""
 CONSOLE_S, CONSOLE_MAX_S = 1.0, 8.0
 """The console's timeout doubles with each miss, so that a busy PgBouncer can still be sent to a new primary."""
 STOP_S = 2.0
@@ -97,8 +103,10 @@ def _own_logins(secrets: Secrets) -> dict[str, str]:
 
 def auth_file(secrets: Secrets, moving: Mapping[str, str] | None = None) -> str:
     """Return PgBouncer's auth_file: the pooler's own passwords and those of a move. Others come from `auth_query`."""
-    logins = {**(moving or {}), **_own_logins(secrets)}
-    return "".join(f"{quoted(user)} {quoted(password)}\n" for user, password in logins.items())
+    # A name that has left the file would have an empty password, so the twins are listed outside a rotation too.
+    own = dict.fromkeys([*LOOKUP_ROLES, *LOOKUP_ROLES.values()], "") | _own_logins(secrets)
+    logins = {**(moving or {}), **own}
+    return "".join(f"{quoted(user)} {quoted(password or NO_PASSWORD)}\n" for user, password in logins.items())
 
 
 def _own_address(toward: str) -> str:
@@ -261,6 +269,7 @@ class Pgbouncer(Child):
             peer_id=peer_id(_own_address(address)),
             peers={peer_id(peer): peer for peer in peers},
             auth_file=AUTH_FILE,
+            no_password=NO_PASSWORD,
             certificate=certificate,
             key=key,
             mode=settings.tls.mode,

@@ -51,5 +51,5 @@ def test_all_programs_of_a_pod_agree(settings: Settings, keys: dict[str, str], s
         pgbouncer_process.auth_file(settings.secrets),
     )
     count = 1 + (TWINS.keys() <= keys.keys())
-    # PgBouncer has each password for a lookup role too.
-    assert [text.count("\n") for text in passwords] == [count, count, 2 * count]
+    # PgBouncer always lists both names, and a lookup role for each.
+    assert [text.count("\n") for text in passwords] == [count, count, 4]

@@ -231,7 +231,7 @@ def test_a_text_that_a_client_wrote_gives_it_no_rights(ports, text):
 
 def test_a_login_option_does_not_reach_the_password_lookup(ports):
     assert value(ports.pooled(options="-c statement_timeout=5s"), "SHOW statement_timeout") == "5s"
-    with pytest.raises(psycopg2.OperationalError, match="no such user"):
+    with pytest.raises(psycopg2.OperationalError, match="authentication failed"):
         ports.pooler.log_in("nobody", "shop", options="-c search_path=x;CREATE/**/TEMP/**/TABLE/**/planted()")
     assert ports.server.query("SELECT 1 FROM pg_class WHERE relname = 'planted'", "repmgr") == []
 
