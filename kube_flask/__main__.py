@@ -13,7 +13,7 @@ from kube_flask.base.kubectl import KubectlError
 from kube_flask.base.shell import StepFailed
 from kube_flask.commands import COMMANDS
 from kube_flask.installation.plain_text import printable
-from kube_flask.typed import typed
+from kube_flask.typed import SELECTING_OPTIONS, suggesting, typed
 
 __all__ = ["command_parser", "main", "parse", "parser"]
 
@@ -57,9 +57,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         args = parse(name, rest)
         advice = args.after_interrupt
-        return _run(name, args)
+        with suggesting(_selection(name, args)):
+            return _run(name, args)
     except KeyboardInterrupt:
         return _fail("interrupted" + (f"; {advice}" if advice else ""), INTERRUPTED)
+
+
+def _selection(name: str, args: argparse.Namespace) -> tuple[str, ...]:
+    if name not in SELECTING_OPTIONS:
+        return ()
+    from kube_flask.installation.choice import given_options
+
+    return given_options(args)
 
 
 def _run(name: str, args: argparse.Namespace) -> int:

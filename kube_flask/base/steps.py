@@ -3,7 +3,6 @@
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from rich.console import Console
@@ -68,7 +67,7 @@ def run_steps(steps: Sequence[Step], logs: Path, console: Console) -> bool:
                 shell = Shell(
                     log,
                     _progress_reporter(label, console, spinner, started),
-                    partial(console.print, markup=False, soft_wrap=True),
+                    lambda text: console.print(typed(text), markup=False, soft_wrap=True),
                 )
                 outcome = step.ensure(shell)
         except StepFailed as failure:

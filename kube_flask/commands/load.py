@@ -7,6 +7,7 @@ import argparse
 import json
 import os
 import secrets
+import shlex
 import sys
 import time
 from contextlib import closing, nullcontext, suppress
@@ -50,7 +51,9 @@ def define(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Load the dump. Raises StepFailed and OSError."""
     if Path(args.file).is_dir():
-        convert = f"pg_restore --file=- {args.file} | kube-flask load {args.database} -"
+        convert = (
+            f"pg_restore --file=- {shlex.quote(args.file)} | kube-flask load {shlex.quote(args.database)} -"
+        )
         raise StepFailed(f"{args.file} is a folder, and a load reads one file", convert)
     with nullcontext(sys.stdin.buffer) if args.file == "-" else Path(args.file).open("rb") as dump:
         invocation = choice.invocation(args, changes=True)

@@ -1,6 +1,7 @@
 """The one rule that chooses a command's installation: the options, then ./my.yaml, then the only one there is."""
 
 import argparse
+from contextlib import suppress
 from pathlib import Path
 
 from kube_flask.base.settings import default_settings
@@ -21,6 +22,7 @@ __all__ = [
     "choose_for_settings",
     "given_options",
     "invocation",
+    "options_for",
 ]
 
 OPTIONS = ("kubeconfig", "context", "namespace", "name")
@@ -115,6 +117,15 @@ def given_options(args: argparse.Namespace) -> tuple[str, ...]:
     """Return the words with which the user has named the installation."""
     given = {option: value for option in OPTIONS if (value := getattr(args, option, None)) is not None}
     return tuple(word for option, value in given.items() for word in (f"--{option}", str(value)))
+
+
+def options_for(args: argparse.Namespace, found: Installation) -> tuple[str, ...]:
+    """Return the words that make a later command in this folder choose `found`, which settings have named."""
+    own = {"namespace": found.namespace, "name": found.name or None}
+    with suppress(UsageError):
+        if has_my_yaml() and _named_by_my_yaml() == (found.namespace, found.name):
+            own = dict.fromkeys(own)
+    return given_options(argparse.Namespace(**vars(args) | own))
 
 
 def _namespace(text: str) -> str:

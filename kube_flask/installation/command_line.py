@@ -33,4 +33,4 @@ class Invocation:
 
 def note(text: str) -> None:
     """Print a message on stderr, which leaves stdout to the command's result."""
-    print(printable(text), file=sys.stderr, flush=True)
+    print(printable(typed(text)), file=sys.stderr, flush=True)

@@ -20,14 +20,13 @@ from typing import Any, Self, TextIO
 from kube_flask.base.kubectl import KubectlError
 from kube_flask.base.shell import StepFailed, as_step_failure
 from kube_flask.base.signals import signals_deferred
-from kube_flask.commands import COMMANDS
 from kube_flask.installation.command_line import Invocation, note
 from kube_flask.installation.containers import own_container
 from kube_flask.installation.inventory import is_ready
 from kube_flask.installation.pod_requests import INSTANCES
 from kube_flask.typed import typed
 
-__all__ = ["add_yes_option", "flags", "for_the_user", "run_ha", "running_pods", "usable"]
+__all__ = ["add_yes_option", "flags", "run_ha", "running_pods", "usable"]
 
 Pod = Mapping[str, Any]
 PID, EXIT = "kube-flask: pid ", "kube-flask: exit "
@@ -37,7 +36,6 @@ SHELL = "sh", "-c", f'"$@"; echo "{EXIT}$?" >&2', "sh", "sh", "-c", START, "sh"
 ANSWER_S, POLL_S = 20.0, 0.1
 PREFIX = re.compile(r"^ha [a-z]+: ", re.MULTILINE)
 """`ha` starts its messages with its own name, which the user has not typed."""
-ADVICE = re.compile(rf"\bkube-flask ({'|'.join(command.name for command in COMMANDS)})\b(?=([^`\n]*))")
 UNKNOWN_OPTION = "ha: error: unrecognized arguments"
 
 
@@ -90,23 +88,6 @@ def run_ha(
         note(f"cannot use {failures[-1]}")
     problem = "no pod has answered" if failures else "no PostgreSQL pod is running"
     raise StepFailed(f"{problem}, so nothing was done", invocation.command("status"))
-
-
-def for_the_user(output: str, options: Sequence[str]) -> str:
-    """Return `ha`'s output without its name, and with the user's options in the commands that it suggests."""
-
-    def complete(advice: re.Match[str]) -> str:
-        name, rest = advice.groups()
-        given = dict(zip(options[::2], options[1::2], strict=True))
-        if "--namespace" in rest:
-            given = {
-                option: value for option, value in given.items() if option not in ("--namespace", "--name")
-            }
-        elif name == "backup" and "--name" in given:
-            given["--installation"] = given.pop("--name")
-        return shlex.join(["kube-flask", name, *(word for pair in given.items() for word in pair)])
-
-    return typed(ADVICE.sub(complete, PREFIX.sub("", output)))
 
 
 class _Session:
@@ -220,7 +201,7 @@ class _Session:
 
     def _show(self, data: bytes, stream: TextIO) -> None:
         if not self._is_json:
-            text = for_the_user(data.decode(errors="surrogateescape"), self._invocation.options)
+            text = typed(PREFIX.sub("", data.decode(errors="surrogateescape")))
             data = text.encode(errors="surrogateescape")
         # A closed pipe or terminal must not cut the command off in the middle of its work.
         with suppress(OSError), open(stream.fileno(), "wb", closefd=False) as raw:

@@ -54,7 +54,7 @@ def show(installation: Installation, shell: Shell, console: Console) -> int:
         with as_step_failure(installation.cluster):
             say(kubectl.run("get", "pods", installation.selector(), *POD_TABLE).strip() or "no pods")
         table, healthy = of_agents.result()
-        say(table)
+        say(typed(table))
         found = of_kubernetes.result()
     unready = [problem for problem in found if problem.what.startswith(inventory.NO_READY_POD)]
     if unready and is_standby_site(kubectl, instances):

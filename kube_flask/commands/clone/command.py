@@ -29,7 +29,7 @@ from kube_flask.synth.settings import Images, Settings, presets
 from kube_flask.synth.settings.default_file import MY_YAML, settings_files
 from kube_flask.synth.settings.published_images import load_with_published_images
 from kube_flask.synth.settings.value_types import DNS_LABEL
-from kube_flask.typed import typed
+from kube_flask.typed import suggesting, typed
 
 __all__ = ["define", "run"]
 
@@ -81,7 +81,10 @@ def run(args: argparse.Namespace) -> int:
     derived = clone_settings(settings, args.to, first["lineage"], first["at"])
     args.no_build = args.no_build or settings.images.registry == Images.registry
     tools, console = build_settings(args), Console(highlight=False)
-    with tempfile.TemporaryDirectory(prefix="kube-flask-clone-") as scratch:
+    with (
+        tempfile.TemporaryDirectory(prefix="kube-flask-clone-") as scratch,
+        suggesting(choice.options_for(args, clone.installation)),
+    ):
         deploying = Deployment(args, tools, derived, clone.installation, Path(scratch, "dist")).steps()
         cloning = _Cloning(source.installation, clone.installation, settings, target, args.timeout)
         steps = cloning.refresh_steps(deploying, _awaits_data(clone)) if existing else deploying

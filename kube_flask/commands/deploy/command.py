@@ -42,7 +42,7 @@ from kube_flask.synth.settings.ports import POOLED_PORT, PORT
 from kube_flask.synth.settings.published_images import is_published, load_with_published_images
 from kube_flask.synth.settings.sources import UsageError
 from kube_flask.synth.toolchain import ToolchainError
-from kube_flask.typed import typed
+from kube_flask.typed import suggesting, typed
 
 __all__ = ["Deployment", "define", "how_to_connect", "run"]
 
@@ -97,7 +97,10 @@ def run(args: argparse.Namespace) -> int:
         )
     logs = settings.logs / "deploy"
     installation = choice.choose_for_settings(args, platform)
-    with tempfile.TemporaryDirectory(prefix="kube-flask-deploy-") as scratch:
+    with (
+        tempfile.TemporaryDirectory(prefix="kube-flask-deploy-") as scratch,
+        suggesting(choice.options_for(args, installation)),
+    ):
         out = Path(scratch, args.out.name) if args.dry_run else args.out
         deployment = Deployment(args, settings, platform, installation, out, empty_files)
         if not run_steps(deployment.steps(), logs, console):

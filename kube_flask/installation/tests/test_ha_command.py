@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kube_flask.installation.ha_command import flags, for_the_user, usable
+from kube_flask.installation.ha_command import flags, usable
 
 KUBECTL = r"""
 case "$*" in *"get pods"*) exec cat "$HERE/pods";; *" $DOWN "*) echo "no route to host" >&2; exit 1;; esac
@@ -70,23 +70,6 @@ def test_ready_pods_come_first_and_stopped_ones_not_at_all():
 
 def test_an_empty_text_is_passed_on():
     assert flags(at="", no_wait=True, yes=False, name=None, to="-x") == ["--at=", "--no-wait", "--to=-x"]
-
-
-@pytest.mark.parametrize(
-    ("printed", "shown"),
-    [
-        ("ha backup: see `kube-flask status`", "see `kube-flask status --context eu --name shop`"),
-        ("`kube-flask backup --full`", "`kube-flask backup --context eu --installation shop --full`"),
-        (
-            "kube-flask restore --namespace a --name b",
-            "kube-flask restore --context eu --namespace a --name b",
-        ),
-        ("Type kube-flask to continue: ", "Type kube-flask to continue: "),
-    ],
-)
-def test_suggested_commands_reach_the_same_installation(monkeypatch, printed, shown):
-    monkeypatch.setattr("kube_flask.installation.ha_command.typed", str)
-    assert for_the_user(printed, ["--context", "eu", "--name", "shop"]) == shown
 
 
 @pytest.fixture
