@@ -129,7 +129,7 @@ class _Cloning:
             namespace = "namespace", self.clone.namespace
             if self.settings.cluster_scoped and not clone.get(*namespace, "--ignore-not-found"):
                 clone.run("create", *namespace)
-            return copy_secrets(source, clone, shared_secrets(self.settings))
+            return copy_secrets(source, clone, self.clone, shared_secrets(self.settings))
 
     def _restore(self, shell: Shell) -> str:
         self._run(shell, *IN_POD, "refresh", self.target["lineage"], self.target["at"])

@@ -10,6 +10,7 @@ from kube_flask.base.shell import StepFailed
 from kube_flask.commands.clone.checks import check_source, existing_clone
 from kube_flask.commands.clone.derived_settings import clone_settings, shared_secrets
 from kube_flask.commands.clone.secret_copies import copy_of
+from kube_flask.commands.uninstall.plan import plan
 from kube_flask.installation.installation import PART_OF, Installation
 from kube_flask.synth.constructs.backup_config import ha_json_section
 from kube_flask.synth.output import write
@@ -93,8 +94,14 @@ def test_only_the_secrets_for_the_backups_and_images_are_copied():
         "ownerReferences": [{}],
         "uid": "1",
     }
-    copy = copy_of({"metadata": metadata, "type": "Opaque", "data": {"k": "dg=="}}, "staging")
-    assert (set(copy["metadata"]), copy["data"]) == ({"name", "namespace", "annotations"}, {"k": "dg=="})
+    copy = copy_of({"metadata": metadata, "type": "Opaque", "data": {"k": "dg=="}}, CLONE)
+    assert set(copy["metadata"]) == {"name", "namespace", "labels", "annotations"}
+    assert (copy["metadata"]["labels"], copy["data"]) == (CLONE.labels, {"k": "dg=="})
+
+
+def test_the_copied_secrets_are_deleted_with_the_clone():
+    copy = copy_of({"metadata": {"name": "passphrase", "namespace": "shop"}, "type": "Opaque"}, CLONE)
+    assert [secret["metadata"]["name"] for secret in plan(CLONE, [copy]).secrets] == ["passphrase"]
 
 
 @pytest.mark.parametrize(
