@@ -102,11 +102,13 @@ def access_problems(instances: Sequence[InstanceStatus], poolers: Sequence[Poole
     primaries = [instance for instance in instances if instance.is_primary]
     commits = filter(None, map(_why_no_commit, primaries))
     pending = [_unfinished(primary.pending) for primary in primaries if primary.pending.count]
+    # The primary also lists logical subscribers and backup tools, under any name.
+    names = {instance.name for instance in instances}
     behind = [
         Problem(f"instance {replica.name} has {lag / 1e9:.1f} GB of WAL to replay", by_workload=True)
         for primary in primaries
         for replica in primary.replicas
-        if (lag := replica.lag_bytes or 0) > LAG_LIMIT_BYTES
+        if replica.name in names and (lag := replica.lag_bytes or 0) > LAG_LIMIT_BYTES
     ]
     return [*map(Problem, commits), *map(_problem, failed), *map(Problem, [*unchecked, *pending]), *behind]
 

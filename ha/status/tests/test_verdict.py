@@ -12,6 +12,12 @@ from ha.status.verdict import Health, judge
 PENDING = {"settings": "ab", "count": 5, "first": ["role a", "database b"], "obstacles": []}
 
 
+def feeding(name):
+    """Return statuses in which the primary sends WAL to a receiver that is 2 GB behind."""
+    receiver = {"name": name, "sync_state": "async", "lag_bytes": 2 * 10**9}
+    return [node(0, replicas=[*NODES[0]["replicas"], receiver]), *NODES[1:]]
+
+
 @pytest.mark.parametrize(
     ("nodes", "health", "reason"),
     [
@@ -20,6 +26,8 @@ PENDING = {"settings": "ab", "count": 5, "first": ["role a", "database b"], "obs
         ([node(0, pending=PENDING | {"count": 0, "obstacles": ["a"]}), *NODES[1:]], Health.HEALTHY, None),
         ([node(0, pending=PENDING), *NODES[1:]], Health.DEGRADED, "role a, database b and 3 more"),
         ([node(0, commit_wait_s=11), *NODES[1:]], Health.DEGRADED, "have waited for 11 s"),
+        (feeding("postgres-2"), Health.DEGRADED, "postgres-2 has 2.0 GB of WAL to replay"),
+        (feeding("Debezium Streaming"), Health.HEALTHY, None),
         ([*NODES[:2], node(2, replicas=[7])], Health.DEGRADED, "invalid status response"),
         ([{"name": each["name"], **GONE} for each in NODES], Health.UNKNOWN, "no answer"),
         ([], Health.UNKNOWN, "no instance is primary"),
