@@ -99,7 +99,7 @@ class DumpLoad:
                 case Treatment.LEAVE_OUT:
                     self._leave_out(summary(text))
                 case Treatment.PRIVILEGE:
-                    if why := self._attempt(text, NOT_GRANTABLE):
+                    if why := self._set_privilege(text):
                         self._leave_out(f"a privilege: {why}")
                 case Treatment.IF_PRESENT:
                     self._attempt(text, MISSING)
@@ -142,6 +142,15 @@ class DumpLoad:
             self._execute(b"ROLLBACK TO attempt; RELEASE attempt")
             return str(error.diag.message_primary)
         return ""
+
+    def _set_privilege(self, text: bytes) -> str:
+        """Run a GRANT or REVOKE, and return why it has not had its effect."""
+        notices = self._connection.notices
+        notices.clear()
+        # On another role's object, such as an extension's function, PostgreSQL only warns.
+        why = self._attempt(text, NOT_GRANTABLE)
+        warnings = (text.removeprefix("WARNING:") for text in notices if text.startswith("WARNING:"))
+        return why or next(warnings, "").strip().partition("\n")[0]
 
     def _copy(self, text: bytes, script: Script) -> None:
         data = script.copy_data()

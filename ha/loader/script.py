@@ -18,7 +18,8 @@ MAX_STATEMENT = 64 * MB
 CHUNK = 256 * 1024
 TOKEN = re.compile(
     rb"""--|/\*|['"();\\]|(?<![\w$\x80-\xff])"""
-    rb"(?:e'|\$(?:[a-z_\x80-\xff][\w\x80-\xff]*)?\$|(?:begin|case|end)(?![\w$\x80-\xff]))",
+    rb"(?:e'|\$(?:[a-z_\x80-\xff][\w\x80-\xff]*)?\$"
+    rb"|(?:begin(?=\s+atomic|\s*$)|case|end)(?![\w$\x80-\xff]))",
     re.I,
 )
 ROUTINE = re.compile(rb"create\s+(or\s+replace\s+)?(function|procedure)\s", re.I)
@@ -76,8 +77,11 @@ class Script:
                     self._take(1)
                 case b"begin" | b"case" | b"end":
                     # The body after BEGIN ATOMIC has semicolons outside of any quotes.
-                    if not parentheses and (blocks or (word == b"begin" and ROUTINE.match(self._statement))):
-                        blocks += -1 if word == b"end" else 1
+                    # `begin` is also a valid name of a function or a column.
+                    if not parentheses and blocks:
+                        blocks += (word == b"case") - (word == b"end")
+                    elif not parentheses and word == b"begin" and ROUTINE.match(self._statement):
+                        blocks = 1
                     self._take(len(word))
                 case _ if word:
                     self._take_quoted(self._rest[: len(word)])

@@ -19,6 +19,7 @@ CREATE EXTENSION pg_trgm;
 CREATE EXTENSION pg_stat_statements;
 CREATE SCHEMA "odd; schema" AUTHORIZATION old_owner;
 CREATE FUNCTION tidy(text) RETURNS text IMMUTABLE BEGIN ATOMIC SELECT CASE WHEN true THEN lower($1) END; END;
+CREATE FUNCTION begin() RETURNS int BEGIN ATOMIC SELECT 1 AS begin; END;
 CREATE FUNCTION address(text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN RETURN tidy($1); END $$;
 REVOKE ALL ON FUNCTION address FROM PUBLIC;
 CREATE TABLE "odd; schema".notes (id serial PRIMARY KEY, note text CHECK (address(note) <> ''));
@@ -139,6 +140,14 @@ def test_a_dump_has_only_the_owners_rights(server, run, line, error):
     with pytest.raises(StepFailed, match=f"{error}.*\nnothing was loaded"):
         run(f"CREATE TABLE t ();\n{line.format(file=file)}\n".encode())
     assert (file.exists(), server.query(OBJECTS, "shop")) == (False, [(0,)])
+
+
+def test_a_revoke_without_effect_is_reported(run):
+    output = run(
+        b"CREATE TABLE t (); REVOKE ALL ON t FROM PUBLIC; REVOKE SELECT ON pg_stat_statements FROM PUBLIC;"
+    )
+    [line] = output.splitlines()[1:]
+    assert line == 'left out a privilege: no privileges could be revoked for "pg_stat_statements"'
 
 
 def test_a_failed_load_leaves_existing_sequences_alone(server, run):
