@@ -170,6 +170,8 @@ def _table(stanza: Stanza, spans: list[Span]) -> Table:
 
 def forget(settings: Settings, lineage: str, prompt: Callable[[str], str] = ask, *, yes: bool = False) -> int:
     """Delete the pgBackRest stanza of a former lineage after confirmation. Refuse to delete the current lineage."""
+    if settings.backup.read_only:
+        return _refused("backups", f"{lineage} was not deleted: the backups belong to this clone's source")
     settings.secrets.require("read_token")
     nodes = collect(settings).nodes
     status = backup_status(nodes)

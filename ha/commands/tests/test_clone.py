@@ -1,10 +1,13 @@
 """The lineage that a clone restores, and the guard of a refresh. e2e/test_clone.py runs the steps in pods."""
 
+from dataclasses import replace
+
 import pytest
 
 from ha.backup.recovery_target import parse_point
 from ha.base.settings import Secrets, Settings
 from ha.base.tests.test_settings import RAW
+from ha.commands.backup import forget
 from ha.commands.clone import lineages_for, refresh
 from ha.commands.restore import RestoreRefused
 
@@ -29,3 +32,10 @@ def test_only_a_clone_is_refreshed():
     settings = Settings.parse(RAW | {"restore_purpose": "copy"}, Secrets(), "postgres-0")
     with pytest.raises(RestoreRefused, match="is not a clone"):
         refresh(settings, FIRST, "latest")
+
+
+def test_a_clone_deletes_no_backups_of_its_source(capsys):
+    settings = Settings.parse(RAW, Secrets(), "postgres-0")
+    clone = replace(settings, backup=replace(settings.backup, kind="volume", read_only=True))
+    assert forget(clone, FIRST, yes=True) == 1
+    assert "belong to this clone's source" in capsys.readouterr().err
