@@ -235,6 +235,7 @@ class Databases:
         except psycopg2.Error as error:
             self.close()
             log.warning("checking databases and roles again in %g s: %s", CHECK_EVERY_S, _brief(error))
+            self._progress.stall(declared, _brief(error))
 
     def close(self) -> None:
         """Close the session; `follow` opens another when it needs one."""
@@ -260,8 +261,10 @@ class Databases:
             # The former primary may have had newer settings, and a role that they added must not be locked out.
             may_be_outdated = not is_current and any(Item(DECLARED, name) in seen.applied for name in deleted)
             if may_be_outdated or (declared.is_default and deleted):
-                self._problems.now({"settings": UNREADABLE if declared.is_default else UNCONFIRMED})
+                why = UNREADABLE if declared.is_default else UNCONFIRMED
+                self._problems.now({"settings": why})
                 self._settled, self._progress = None, Progress()
+                self._progress.stall(declared, why)
                 return
             if number == 0:
                 self._watch.check(session, seen, declared.databases, moving)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 from ha.databases.declared import Declared
 from ha.databases.pending_statements import Item
@@ -51,6 +52,11 @@ class Progress:
         """Note that a run has done all that it can for these settings."""
         self._left, self._settings = set(left), declared.digest
         self._publish()
+
+    def stall(self, declared: Declared, why: str) -> None:
+        """Note why a run could not end. That is no obstacle if an earlier one has ended for these settings."""
+        if declared.digest != self._settings:
+            self.pending = replace(self.pending, obstacles=(why,))
 
     def _publish(self) -> None:
         names = sorted({str(item._replace(part="")) for item in self._left})

@@ -7,6 +7,9 @@ from typing import Any, Self
 
 __all__ = ["Backups", "HaReport", "InstanceReport", "PendingWork"]
 
+BEHIND = "of WAL to replay"
+"""How the problem of a standby that lags ends. Clients are served meanwhile."""
+
 
 @dataclass(frozen=True)
 class Backups:
@@ -58,8 +61,9 @@ class HaReport:
     """The cluster's status.
 
     Attributes:
-        problems: why it is not healthy, except for `by_clients`.
+        problems: why it is not healthy, except for what clients cause.
         by_clients: the problems that clients or their settings cause, such as a full connection limit.
+        warnings: the status's own, and the standbys that lag.
 
     """
 
@@ -73,11 +77,12 @@ class HaReport:
         """Parse the output. If it is an error message instead, that is the only problem."""
         try:
             report = json.loads(output)
+            behind = [why for why in report["workload"] if why.endswith(BEHIND)]
             return cls(
                 tuple(map(InstanceReport.parse, report["nodes"])),
                 tuple(why for why in report["why"] if why not in report["workload"]),
-                tuple(report["workload"]),
-                tuple(report["warnings"]),
+                tuple(why for why in report["workload"] if why not in behind),
+                (*behind, *report["warnings"]),
             )
         except ValueError, KeyError, TypeError:
             return cls(problems=(output.strip().partition("\n")[0] or "`kube-flask status` printed nothing",))

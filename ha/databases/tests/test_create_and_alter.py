@@ -309,3 +309,15 @@ def test_only_what_keeps_a_role_from_logging_in_is_an_obstacle(world: World) -> 
     world.follow(replace(DECLARED, digest="b"))
     assert "no_such" in world.databases.problems[0]
     assert world.databases.pending == Pending("b")
+
+
+def test_an_error_that_keeps_new_settings_from_being_applied_is_reported(world: World) -> None:
+    world.follow(replace(SHOP, digest="a"))
+    world.query("ALTER TABLE kube_flask.applied RENAME said TO gone", "repmgr")
+    world.follow(replace(SHOP, digest="a"))
+    assert world.databases.pending == Pending("a")
+    world.follow(replace(SHOP, digest="b"))
+    assert '"said" does not exist' in world.databases.pending.obstacles[0]
+    world.query("ALTER TABLE kube_flask.applied RENAME gone TO said", "repmgr")
+    world.follow(replace(SHOP, digest="b"))
+    assert world.databases.pending == Pending("b")

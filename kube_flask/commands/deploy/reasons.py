@@ -66,5 +66,5 @@ def why_no_login(report: HaReport, digest: str) -> Reason | None:
     if pending is None or report.by_clients:
         return None
     if pending.settings != digest:
-        return Reason("the primary is applying the roles and databases")
+        return Reason(": ".join(["the primary is applying the roles and databases", *pending.obstacles[:1]]))
     return Reason(pending.obstacles[0], is_error=True) if pending.obstacles else None

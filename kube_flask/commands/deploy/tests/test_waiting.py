@@ -9,6 +9,8 @@ import pytest
 from ha.backup.failure import failed
 from ha.backup.repository_config import Repository
 from ha.backup.restore.empty_start import _refusal
+from ha.status.client_access import access_problems
+from ha.status.model import InstanceStatus, Replica
 from kube_flask.base import waiting
 from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.base.shell import Shell, StepFailed
@@ -275,6 +277,18 @@ def test_every_warning_is_printed_and_clients_problems_are_not_awaited(deploy):
     result = deploy.wait(lambda _: setting_up(b"earlier", workload=["full"], warnings=["a", "b"]))
     assert result == "the rollout is done, but clients are not served"
     assert deploy.shown == ["warning: full", "warning: a", "warning: b"]
+
+
+def test_a_standby_that_lags_neither_delays_deploy_nor_skips_its_checks(deploy):
+    feeding = InstanceStatus("a-0", role="primary", replicas=(Replica("a-1", "quorum", 2 * 10**9),))
+    [(behind, _)] = access_problems([feeding, InstanceStatus("a-1")], [])
+    assert deploy.wait(lambda now: setting_up(b"{}" if now >= 20 else b"earlier", workload=[behind])) == READY
+    assert (deploy.now, deploy.shown[-1]) == (20, f"warning: {behind}")
+
+
+def test_the_error_that_keeps_the_roles_from_being_applied_is_shown(deploy):
+    with pytest.raises(StepFailed, match="applying the roles and databases: a lock timeout"):
+        deploy.wait(lambda _: setting_up(b"earlier", "a lock timeout"))
 
 
 def test_a_backup_volume_may_take_long_to_start(deploy):
