@@ -3,6 +3,7 @@
 
 #include "module.h"
 
+#include "libpq/libpq.h"
 #include "nodes/parsenodes.h"
 #include "utils/guc.h"
 #include "utils/plancache.h"
@@ -59,6 +60,9 @@ void note_created_function(Oid function);
 void start_random(void);
 void check_random_function(Oid function);
 void drop_seed(void);
+
+/* pooled_copy.c */
+bool hold_copy_error(char type, const char *body, size_t length, const PQcommMethods *next);
 
 /* pooled_dblink.c */
 void note_dblink_function(Oid function);

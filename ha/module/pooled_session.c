@@ -159,6 +159,9 @@ send_message(char type, const char *body, size_t length)
 		ereport(FATAL, errmsg("terminating a connection of PgBouncer whose connect_query has failed"));
 	if (is_pooled)
 	{
+		has_sent_error |= type == PqMsg_ErrorResponse;
+		if (hold_copy_error(type, body, length, next_methods))
+			return 0;
 		if (type == PqMsg_ReadyForQuery && body[0] == 'I')
 			release_connection();
 		else if (is_rollback_with_lock(type, body))
@@ -169,8 +172,6 @@ send_message(char type, const char *body, size_t length)
 			check_bound_statement();
 		else if (type == PqMsg_CommandComplete || type == PqMsg_PortalSuspended || type == PqMsg_FunctionCallResponse)
 			raise_unreported();
-		else if (type == PqMsg_ErrorResponse)
-			has_sent_error = true;
 		else if (type == PqMsg_ParameterStatus && strcmp(body, "application_name") == 0)
 		{
 			next_methods->putmessage(type, body, length);
