@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import Coroutine
 
 from ha.pgpool import move_session_state as state
 from ha.pgpool.move_messages import MessagePump, error_fields, error_message, message, row_values
@@ -41,13 +42,17 @@ async def carry(pgbouncer: Stream, source: Stream) -> None:
     header = await pgbouncer[0].readexactly(HEADER)
     startup = header + await pgbouncer[0].readexactly(int.from_bytes(header[:4]) - HEADER)
     source[1].write(startup)
-    if header[4:6] != PROTOCOL_3 or b"replication" in startup[HEADER:].split(b"\0")[::2]:
-        # A cancel request has no session, and PgBouncer never shares a connection for replication.
+    if header[4:6] != PROTOCOL_3:
+        # A cancel request has no session.
         await pipe(pgbouncer, source)
         return
-    session = SharedSession(pgbouncer, source)
-    work = session.copy_requests(), session.copy_answers(), pgbouncer[1].wait_closed()
-    tasks = [asyncio.create_task(coroutine) for coroutine in work]
+    work: tuple[Coroutine[None, None, object], ...]
+    if b"replication" in startup[HEADER:].split(b"\0")[::2]:
+        work = MessagePump(pgbouncer[0], source[1]).take(b""), _copy_replication(source, pgbouncer)
+    else:
+        session = SharedSession(pgbouncer, source)
+        work = session.copy_requests(), session.copy_answers()
+    tasks = [asyncio.create_task(coroutine) for coroutine in (*work, pgbouncer[1].wait_closed())]
     try:
         await next(asyncio.as_completed(tasks))
     except Refusal as refusal:
@@ -64,6 +69,22 @@ async def carry(pgbouncer: Stream, source: Stream) -> None:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def _copy_replication(source: Stream, pgbouncer: Stream) -> None:
+    """Copy the answers on a connection for replication, which PgBouncer never shares.
+
+    Clients get the parameters of their pool's first connection. Without the parts, they would inherit the previous
+    client's settings after the switch.
+    """
+    answers = MessagePump(source[0], pgbouncer[1])
+    ready = message(*await answers.take(b"Z"))
+    pgbouncer[1].write(b"".join(map(_part_status, PARTS, NEW_CLIENT)) + ready)
+    await answers.take(b"")
+
+
+def _part_status(name: str, value: bytes) -> bytes:
+    return message(b"S", b"%s\0%s\0" % (name.encode(), value))
 
 
 def _rewritten_parse(body: bytes) -> bytes:
@@ -88,6 +109,7 @@ class SharedSession:
         self._restored: tuple[bytes, ...] | None = None
         """The settings that the running query of PgBouncer's own leaves."""
         self._login_role = b""
+        self._dblink_schema: bytes | None = None
         self._names, self._bound_names = set[bytes](), set[bytes]()
         self._may_bind_names = False
 
@@ -123,14 +145,15 @@ class SharedSession:
     def _rewritten(self, query: bytes) -> bytes:
         if query.endswith(RESET_END):
             self._restored = NEW_CLIENT
-        elif self._reported == NEW_CLIENT and (found := RESTORE.fullmatch(query)):
+            return state.completed_reset(query)
+        if self._reported == NEW_CLIENT and (found := RESTORE.fullmatch(query)):
             parts = list(NEW_CLIENT)
             for number, value in PART.findall(found[2]):
                 parts[int(number)] = value
             statements, names = state.restore_query(parts)
             self._restored, self._names = tuple(parts), self._names | names
             return found[1] + statements + b"\0"
-        elif substitute := state.failing_substitute(query):
+        if substitute := state.failing_substitute(query):
             return substitute + b"\0"
         return state.tolerant_deallocate(query)
 
@@ -158,6 +181,7 @@ class SharedSession:
             rows = await self._ask(state.AT_LOGIN)
             [self._login_role] = [bytes.fromhex(value.decode()) for name, value in rows if name == b"role"]
             self._names.update(*(state.custom_names(value) for name, value in rows if name == b"text"))
+            self._dblink_schema = next((value for name, value in rows if name == b"dblink"), None)
             parts = NEW_CLIENT
         elif self._restored:
             parts = self._restored
@@ -165,13 +189,13 @@ class SharedSession:
             # A COPY has failed before it read anything, and the client's next Sync is on its way.
             return
         else:
-            rows = await self._ask(state.state_query(self._names | self._bound_names))
+            rows = await self._ask(state.state_query(self._names | self._bound_names, self._dblink_schema))
             parts = state.text_parts(rows, self._login_role)
             self._names |= self._bound_names & {name for name, _ in rows}
             self._bound_names.clear()
         for name, before, value in zip(PARTS, self._reported, parts, strict=True):
             if value != before:
-                self._pgbouncer.write(message(b"S", b"%s\0%s\0" % (name.encode(), value)))
+                self._pgbouncer.write(_part_status(name, value))
         self._reported = parts
 
     async def _ask(self, query: bytes) -> list[list[bytes]]:

@@ -6,6 +6,7 @@ Settings have the text of ha/module/pooled_settings.c, so a client still has the
 from __future__ import annotations
 
 import re
+import secrets
 from collections.abc import Iterable, Mapping
 from urllib.parse import unquote_to_bytes
 
@@ -17,6 +18,7 @@ __all__ = [
     "ONE_TRANSACTION",
     "USE_5432",
     "Refusal",
+    "completed_reset",
     "custom_names",
     "explained",
     "failing_substitute",
@@ -39,6 +41,7 @@ CUSTOM_NAME = (
 AT_LOGIN = f"""
 SELECT 'role', pg_catalog.encode(
     pg_catalog.convert_to(pg_catalog.current_setting('role'), pg_catalog.getdatabaseencoding()), 'hex')
+UNION SELECT 'dblink', extnamespace::text FROM pg_catalog.pg_extension WHERE extname = 'dblink'
 UNION SELECT 'text', found[1] FROM (
     SELECT pg_catalog.pg_get_functiondef(oid) FROM pg_catalog.pg_proc
     WHERE oid >= 16384 AND prokind <> 'a' AND prolang > 13
@@ -46,8 +49,15 @@ UNION SELECT 'text', found[1] FROM (
 ) AS code (text), pg_catalog.regexp_matches(text, $pattern$({CUSTOM_NAME})$pattern$, 'gi') AS found
 """.encode()
 """The languages up to the OID 13 are `internal` and C."""
+FIND_DBLINK = b"""
+DO $$ DECLARE schema text := %d::pg_catalog.oid::pg_catalog.regnamespace; found_one text; BEGIN
+    EXECUTE 'SELECT coalesce(' || schema || '.dblink_get_connections()::text, ' || schema || '.dblink_disconnect())'
+    INTO found_one;
+    PERFORM pg_catalog.set_config('kube_flask.dblink', 'open', true);
+EXCEPTION WHEN connection_does_not_exist OR insufficient_privilege OR undefined_function OR syntax_error THEN END $$;
+"""
+"""Only an attempt to close dblink's unnamed connection shows it. The last two errors follow a DROP of the extension."""
 STATE = b"""
-SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 SELECT name, pg_catalog.encode(pg_catalog.convert_to(value, pg_catalog.getdatabaseencoding()), 'hex') FROM (
     SELECT CASE WHEN is_refused THEN '' ELSE name END, CASE WHEN is_refused THEN name ELSE setting END
     FROM pg_catalog.pg_settings, LATERAL (SELECT context <> 'user' OR name = 'temp_buffers') AS rule (is_refused)
@@ -56,6 +66,7 @@ SELECT name, pg_catalog.encode(pg_catalog.convert_to(value, pg_catalog.getdataba
     UNION ALL SELECT name, pg_catalog.current_setting(name, true) FROM pg_catalog.unnest('{%s}'::text[]) AS name
     UNION ALL SELECT '', 'an advisory lock' FROM pg_catalog.pg_locks
     WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()
+    UNION ALL SELECT '', 'dblink_connect()' WHERE pg_catalog.current_setting('kube_flask.dblink', true) = 'open'
     UNION ALL SELECT '', 'LISTEN' FROM pg_catalog.pg_listening_channels()
     UNION ALL SELECT '', 'PREPARE' FROM pg_catalog.pg_prepared_statements WHERE from_sql
     UNION ALL SELECT '', 'a cursor' FROM pg_catalog.pg_cursors WHERE is_holdable
@@ -114,9 +125,20 @@ def explained(error: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     return {**error, b"M": error[b"M"] + f": {cause}{ONE_TRANSACTION}{USE_5432}".encode()}
 
 
-def state_query(names: Iterable[bytes]) -> bytes:
-    """Return the query for `text_parts`. `names` are those of `custom_names`."""
-    return STATE % b",".join([b"role", *REPORTED_NAMES, *names])
+def completed_reset(query: bytes) -> bytes:
+    """Return PgBouncer's reset query, which then also drops what no query can show.
+
+    That is a seed that a function has set, and the literals that shared statements have read with a client's settings.
+    """
+    seed = secrets.SystemRandom().uniform(-1, 1)
+    return query.removesuffix(b"\0") + b"; DISCARD PLANS; SELECT pg_catalog.setseed(%r)\0" % seed
+
+
+def state_query(names: Iterable[bytes], dblink_schema: bytes | None) -> bytes:
+    """Return the query for `text_parts`. `names` are those of `custom_names`, and `dblink_schema` is an OID."""
+    dblink = FIND_DBLINK % int(dblink_schema) if dblink_schema else b""
+    settings = STATE % b",".join([b"role", *REPORTED_NAMES, *names])
+    return b"SET TRANSACTION ISOLATION LEVEL READ COMMITTED;" + dblink + settings
 
 
 def text_parts(rows: Iterable[list[bytes]], login_role: bytes) -> tuple[bytes, ...]:

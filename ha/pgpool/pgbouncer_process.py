@@ -277,7 +277,7 @@ class Pgbouncer(Child):
             keepalive=pgbouncer_keepalive(),
             pkt_buf=PKT_BUF,
             sbuf_loopcnt=SBUF_LOOPCNT,
-            resets=self.needs_reset or bool(self.redirects.databases),
+            resets=self.needs_reset or any(self.redirects.databases.values()),
             tracked=tracked_parameters(options),
             connect_query=connect_query(options) if is_marked else "SELECT",
             home_connect_query=connect_query(options, except_for=[*LOOKUP_ROLES, *LOOKUP_ROLES.values()]),

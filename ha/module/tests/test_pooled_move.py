@@ -19,9 +19,13 @@ from ha.tests.waiting import until
 
 pytestmark = pytest.mark.full
 HERE, NAMES_THE_PORT = "127.0.0.1", "use port 5432"
+RESETS = "server_reset_query_always"
 FUNCTIONS = """
 SET ROLE shop;
 CREATE FUNCTION enter(id text) RETURNS text LANGUAGE sql AS $$SELECT set_config('hidden.tenant', id, false)$$;
+CREATE FUNCTION seed() RETURNS void LANGUAGE sql AS 'SELECT setseed(0.5)';
+CREATE FUNCTION link(name text, target text) RETURNS text LANGUAGE sql
+AS 'SELECT CASE WHEN name IS NULL THEN dblink_connect(target) ELSE dblink_connect(name, target) END';
 CREATE FUNCTION take() RETURNS bool LANGUAGE sql AS 'SELECT pg_try_advisory_lock(1)'
 """
 
@@ -50,6 +54,13 @@ def tunnel(source):
 def follow(ports, route):
     ports.pooler.redirects = next_redirects(ports.pooler.redirects, route, {"shop": "secret"})
     ports.pooler.set_upstream(HERE, [])
+
+
+def switch(ports):
+    ports.pooler.pause(1)
+    until(lambda: not ports.pooler.busy())
+    follow(ports, {})
+    ports.pooler.resume()
 
 
 @pytest.fixture
@@ -96,12 +107,50 @@ def test_a_setting_stays_with_its_client_also_after_the_switch(ports, shop, stat
     assert seen() == seen() == expected
     ports.replace_connections()
     assert seen() == expected
-    ports.pooler.pause(1)
-    until(lambda: not ports.pooler.busy())
-    follow(ports, {})
-    ports.pooler.resume()
+    switch(ports)
     assert value(mine, "SELECT inet_server_port()") == shop.port
     assert seen() == seen() == expected
+
+
+def test_no_reset_is_needed_after_the_switch_even_if_replication_came_first(ports):
+    ports.pooled(replication="database").close()
+    mine, other = ports.pooled(), ports.pooled()
+    switch(ports)
+    assert {row["key"]: row["value"] for row in ports.pooler.execute("SHOW CONFIG")}[RESETS] == "0"
+    rows(mine, "SET search_path = acme")
+    assert [value(session, "TABLE who") for session in (other, mine, other)] == ["public", "acme", "public"]
+
+
+def test_a_setting_whose_name_is_computed_reaches_no_other_client(ports):
+    mine, other = ports.pooled(), ports.pooled()
+    rows(mine, "SELECT set_config('computed' || '.name', '7', false)")
+    assert shown(other, "computed.name") == ""
+
+
+def test_a_seed_from_a_function_reaches_no_other_client(ports):
+    mine, other, plain = ports.pooled(), ports.pooled(), ports.direct()
+    for session in (mine, plain):
+        rows(session, "SELECT seed()")
+    assert value(other, "SELECT random()") != value(plain, "SELECT random()")
+
+
+@pytest.mark.parametrize("name", ["NULL", "'named'"])
+def test_a_dblink_connection_from_a_function_is_refused(ports, name):
+    mine, other = ports.pooled(), ports.pooled()
+    target = f"host={HERE} port={ports.server.port} user=shop password=secret"
+    with pytest.raises(psycopg2.Error, match=f"dblink_connect.*{NAMES_THE_PORT}"):
+        rows(mine, f"SELECT link({name}, '{target}')")
+    assert value(other, "SELECT dblink_get_connections()") is None
+
+
+def test_a_shared_statement_reads_its_literals_with_each_clients_settings(ports):
+    hours = []
+    for zone in ("UTC", "Asia/Tokyo"):
+        session = ports.pooled()
+        rows(session, f"SET TimeZone = '{zone}'")
+        parse(session, "hour", "SELECT extract(hour FROM timestamptz '2020-01-01 12:00' AT TIME ZONE 'UTC')")
+        hours.append(execute(session, "hour"))
+    assert hours == ["12", "3"]
 
 
 def test_a_setting_whose_name_is_a_parameter_stays(ports):
