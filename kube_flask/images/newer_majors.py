@@ -6,7 +6,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Literal
 
-import requests
+lazy import requests
 
 from kube_flask.base import docker
 from kube_flask.base.content import Stamp

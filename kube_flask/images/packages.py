@@ -7,10 +7,10 @@ from pathlib import Path
 from kube_flask.base.content import content_key
 from kube_flask.base.settings import Settings
 from kube_flask.images import package_cache
-from kube_flask.synth.settings import Postgres
-from kube_flask.synth.settings import Settings as Platform
-from kube_flask.synth.settings.load import load
 from kube_flask.synth.settings.versions import DEFAULT, package_for
+lazy from kube_flask.synth.settings import Postgres
+lazy from kube_flask.synth.settings import Settings as Platform
+lazy from kube_flask.synth.settings.load import load
 
 __all__ = ["ARGUMENT", "TARGET", "build_args", "key", "of_major", "platform_settings", "release", "unknown"]
 

@@ -18,7 +18,7 @@ from kube_flask.images.package_cache import TIMESTAMP
 from kube_flask.images.pushed_tags import PushedTags
 from kube_flask.offline import base
 from kube_flask.offline.sources import Source
-from kube_flask.synth.settings.images import is_for_other_major
+lazy from kube_flask.synth.settings.images import is_for_other_major
 
 Tags = Literal["release", "content"]
 TAGS: tuple[Tags, ...] = get_args(Tags)

@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Callable
 
-import requests
+lazy import requests
 
 from kube_flask.base import manifests
 from kube_flask.base.kubectl import Kubectl

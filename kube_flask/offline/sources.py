@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
-import requests
+lazy import requests
 
 from kube_flask.base.content import Stamp
 from kube_flask.base.settings import ImageSource, Settings

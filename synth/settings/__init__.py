@@ -1,6 +1,6 @@
 """The settings of a deployment: their model, defaults, validation and loading."""
 
-from kube_flask.synth.settings.model import (
+lazy from kube_flask.synth.settings.model import (
     RELEASE,
     Backup,
     Failpoints,

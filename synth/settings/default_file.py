@@ -11,9 +11,11 @@ from pathlib import Path
 
 from kube_flask.synth.settings.sources import to_stderr
 
-__all__ = ["MY_YAML", "has_my_yaml", "settings_files"]
+__all__ = ["MY_YAML", "NAMESPACE", "has_my_yaml", "settings_files"]
 
 MY_YAML = Path("my.yaml")
+NAMESPACE = "kube-flask"
+"""The default of the setting `namespace`, for commands that read it without loading the settings' model."""
 
 
 def has_my_yaml() -> bool:

@@ -21,6 +21,7 @@ from kube_flask.synth.settings.databases import (
     logins,
     validate_databases,
 )
+from kube_flask.synth.settings.default_file import NAMESPACE
 from kube_flask.synth.settings.extensions import preload_error
 from kube_flask.synth.settings.failpoints import Failpoints
 from kube_flask.synth.settings.images import RELEASE, Images, Tags
@@ -73,7 +74,7 @@ MIN_CHILDREN = 5
 class Settings:
     """All settings of one deployment. The formulas for derived values are in synth/settings/derive.py."""
 
-    namespace: Annotated[str, label("a namespace")] = "kube-flask"
+    namespace: Annotated[str, label("a namespace")] = NAMESPACE
     """The namespace of all objects."""
     cluster_scoped: Flag = True
     """If false, the Namespace, the admission policies and the restore test's PriorityClass are omitted, for users
