@@ -46,7 +46,8 @@ def typed(text: str) -> str:
 
 def _with_options(suggestion: re.Match[str]) -> str:
     name, rest = suggestion.groups()
-    options, words = _selections[-1], []
+    options = _selections[-1]
+    words: list[str] = []
     for option, value in zip(options[::2], options[1::2], strict=True):
         spelled = "--installation" if (name, option) == ("backup", "--name") else option
         # A command that names its namespace means another installation, or has all that it needs.

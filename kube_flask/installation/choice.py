@@ -9,10 +9,10 @@ from kube_flask.base.shell import Shell
 from kube_flask.installation import contexts, installation
 from kube_flask.installation.command_line import Invocation, note
 from kube_flask.installation.installation import Installation
-from kube_flask.synth.settings import Settings
-from kube_flask.synth.settings.default_file import MY_YAML, has_my_yaml
+from kube_flask.synth.settings.default_file import MY_YAML, NAMESPACE, has_my_yaml
 from kube_flask.synth.settings.files import read
 from kube_flask.synth.settings.sources import UsageError
+lazy from kube_flask.synth.settings import Settings
 
 __all__ = [
     "add_cluster_options",
@@ -150,12 +150,12 @@ def _named_by_my_yaml() -> tuple[str, str]:
     except UsageError as error:
         raise UsageError(f"{error}; to ignore the file, pass --namespace") from None
 
-    def text_of(setting: str) -> str:
-        value = written.get(setting, getattr(Settings, setting))
+    def text_of(setting: str, default: str) -> str:
+        value = written.get(setting, default)
         if not isinstance(value, str) or (setting == "namespace" and not value):
             raise UsageError(
                 f"{MY_YAML}: {setting} is {value!r}; write a name in quotes, or pass --namespace"
             )
         return str(value)
 
-    return text_of("namespace"), text_of("name")
+    return text_of("namespace", NAMESPACE), text_of("name", "")

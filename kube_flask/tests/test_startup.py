@@ -13,3 +13,14 @@ def test_the_commands_do_not_import_cdk8s():
         "[command_parser(command.name) for command in COMMANDS]; sys.exit('jsii' in sys.modules)"
     )
     assert subprocess.run([sys.executable, "-c", check], check=False).returncode == 0
+
+
+@pytest.mark.full
+def test_status_does_not_import_what_only_installs():
+    check = (
+        "import sys; from kube_flask.__main__ import command_parser; "
+        "from kube_flask.commands.status import default_settings, kind_settings; "
+        "kind_settings(command_parser('status').parse_args([]), default_settings()); print(*sys.modules)"
+    )
+    imported = set(subprocess.check_output([sys.executable, "-c", check], text=True).split())
+    assert not imported & {"pydantic", "requests"}
