@@ -229,6 +229,15 @@ def test_a_text_that_a_client_wrote_gives_it_no_rights(ports, text):
     )
 
 
+@pytest.mark.parametrize(("start", "ignored"), [({}, ""), ({"move": {}}, "extra_float_digits")])
+def test_a_login_option_is_ignored_only_if_it_cannot_be_tracked(shop, start, ignored):
+    with ports_of(shop, **start) as ports:
+        config = {row["key"]: row["value"] for row in ports.pooler.execute("SHOW CONFIG")}
+        assert config["ignore_startup_parameters"] == ignored
+        digits = value(ports.pooled(options="-c extra_float_digits=3"), "SHOW extra_float_digits")
+        assert digits == ("1" if ignored else "3")
+
+
 def test_a_login_option_does_not_reach_the_password_lookup(ports):
     assert value(ports.pooled(options="-c statement_timeout=5s"), "SHOW statement_timeout") == "5s"
     with pytest.raises(psycopg2.OperationalError, match="authentication failed"):
