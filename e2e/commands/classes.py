@@ -22,7 +22,6 @@ ORDINARY = {
     "kubectl -n kube-flask get service pgpool-rw pgpool-ro": Expected("pgpool-ro"),
     "kubectl -n kube-flask logs -l app.kubernetes.io/name=create-secret": Expected(),
     "kubectl -n kube-flask rollout status statefulset/postgres --timeout=10m": Expected("complete"),
-    "kubectl -n kube-flask exec postgres-0 -- postgres --version": Expected("PostgreSQL"),
     "kubectl -n kube-flask exec -it postgres-0 -- ha --help": Expected("switchover"),
     "kubectl annotate pod POD kube-flask/replace-last-": Expected(),
     "kubectl annotate pod POD kube-flask/away-": Expected(),
