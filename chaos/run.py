@@ -37,6 +37,7 @@ from kube_flask.chaos.target import (
     RunsPgbench,
     Target,
     TargetError,
+    Timed,
     retry_call,
 )
 
@@ -357,13 +358,15 @@ class Faults:
         self._history, self._watch, self._progress = history, watch, progress
         self._live: list[_InjectedFault] = []
 
-    def inject(self, kind: str, on: str) -> Fault:
-        """Resolve what the fault hits, inject it and record it. Raises RunError."""
+    def inject(self, kind: str, on: str, hold_s: float = 0.0) -> Fault:
+        """Resolve what the fault hits, inject it and record it. `hold_s` is its duration, if known. Raises RunError."""
         # Retry, because another fault may have left the cluster without a primary for a moment.
         try:
             fault = retry_call(lambda: self._target.fault(kind, on), TargetError, DEADLINES.aimed)
         except TargetError as error:
             raise RunError(f"{kind} found nothing to hit for {on}: {one_line_error(error)}") from error
+        if isinstance(fault, Timed):
+            fault.end_after(hold_s)
         return self.apply(fault)
 
     def apply(self, fault: Fault) -> Fault:
@@ -436,7 +439,8 @@ class Faults:
             due = began + step.after_s if step.then_s is None else time.monotonic() + step.then_s
             if abort.wait(max(0.0, due - time.monotonic())):
                 return
-            fault = self.inject(step.kind, step.on)
+            # Bulk work keeps the faults in place until it has finished.
+            fault = self.inject(step.kind, step.on, 0.0 if work else step.hold_s)
             injected[number].set()
             abort.wait(step.hold_s)
             worked.wait()

@@ -91,6 +91,14 @@ class Fault(Protocol):
         """Undo the fault. This is safe if it was never injected, partly injected or already healed."""
 
 
+@runtime_checkable
+class Timed(Protocol):
+    """A fault that can end by itself, if it learns its duration before it is injected."""
+
+    def end_after(self, hold_s: float) -> None:
+        """Set the duration; 0 means that it is not known. `heal` must still be called."""
+
+
 class Observer(Protocol):
     """Samples the target periodically and writes the samples to the history."""
 

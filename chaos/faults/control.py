@@ -77,8 +77,8 @@ class Control:
     """Every eviction that a drain requested, with the API server's response."""
     lease_s: float = 0.0
     """A node undoes a fault by itself after this time, in case the runner has died; 0 = never."""
-    spared_port: int = 0
-    """A TCP port of the nodes that network faults leave open, because commands arrive through it; 0 = none."""
+    spared_ports: tuple[int, ...] = ()
+    """The TCP ports that network faults leave open, because commands travel through them."""
     ready_s: float = 120.0
     """Time for a restarted node to become Ready."""
 

@@ -69,11 +69,14 @@ ARCHIVE_DROPPED = (Rule(True, "-p tcp --dport 8432"),)
 """Rules that drop all requests to the in-cluster backup repository (kind `volume`). The port must match synth's."""
 
 
-def spared(port: int) -> list[Rule]:
-    """Return the rules that keep a TCP port of the node itself reachable; none for port 0."""
-    if not port:
-        return []
-    return [Rule(True, f"-p tcp --dport {port}", "RETURN"), Rule(False, f"-p tcp --sport {port}", "RETURN")]
+def spared(*ports: int) -> list[Rule]:
+    """Return the rules that keep connections to these TCP ports working, whichever side the node is on."""
+    return [
+        Rule(incoming, f"-p tcp --{end} {port}", "RETURN")
+        for port in ports
+        for incoming in (True, False)
+        for end in ("dport", "sport")
+    ]
 
 
 class NodeRules(NamedTuple):
@@ -105,12 +108,14 @@ class PacketsDropped(ClusterFault):
         runs = self.control.nodes.states().get(place.node) == RUNNING
         if not runs or not self.register_undo(place.node, REMOVE_CHAINS, self._chain):
             return before
-        rules = [*spared(self.control.spared_port), *place.rules]
-        text = restore_text(self._chain, rules, place.device)
+        text = self._rules_text(place)
         before = time.monotonic()
         return injection_time(
             self.control.sh(place.node, ADD_CHAINS, text, text if place.ipv6 else ""), before
         )
+
+    def _rules_text(self, place: NodeRules) -> str:
+        return restore_text(self._chain, [*spared(*self.control.spared_ports), *place.rules], place.device)
 
 
 def cut_off(_: Control, node: str, rules: Sequence[Rule]) -> list[NodeRules]:

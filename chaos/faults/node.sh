@@ -8,7 +8,7 @@ arm() {
   after=$1; name=$2; file=/run/$2.sh
   printf '%s\n' "$3" > "$file" || exit
   shift 3
-  systemd-run --quiet --collect --on-active="$after" --timer-property=AccuracySec=1s --unit="$name" /bin/sh "$file" "$@"
+  systemd-run --quiet --collect --on-active="$after" --timer-property=AccuracySec=10ms --unit="$name" /bin/sh "$file" "$@"
 }
 
 # Cancels an undo timer, which may have fired already. $1: the timer's name.
@@ -61,6 +61,17 @@ remove_chains() {
     printf '*%s\n%s\nCOMMIT\n' $table "$rules" | $tool-restore --noflush || exit
     echo "$rules" | sed -n "s/^-X /chain $tool $table /p"
   done; done
+}
+
+# Drops packets for $3 seconds, and leaves a marker file if that worked. $1: the chain, $2: its rules.
+timed_cut() {
+  (add_chains "$2" "$2") && : > "/run/$1.cut" && sleep "$3"
+  remove_chains "$1"
+}
+
+# Removes the marker file of the chain $1, and prints `cut` if it existed.
+was_cut() {
+  if rm "/run/$1.cut" 2>/dev/null; then echo cut; fi
 }
 
 # Starts one busy loop per core at normal priority; each exits after $1 seconds. The loops also exit when the marker

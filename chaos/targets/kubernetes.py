@@ -23,7 +23,7 @@ from kube_flask.chaos.kube import MANAGER, Kube, KubeError
 from kube_flask.chaos.observers.kubernetes import LOGS_S, Budgets, Decisions
 from kube_flask.chaos.observers.on_node import NodeRecorder, Place
 from kube_flask.chaos.observers.status import StatusObserver
-from kube_flask.chaos.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts
+from kube_flask.chaos.target import Fault, Load, Observer, Recorder, Target, TargetError, TargetFacts, Timed
 from kube_flask.chaos.targets.clients import HTTP, SUMMARIES, Role
 from kube_flask.chaos.targets.health import APPLICATION, WORKLOADS, Server
 from kube_flask.synth.settings import RELEASE
@@ -281,6 +281,12 @@ class CompoundFault:
         self.name = faults[0].name
         self.on = ",".join(fault.on for fault in faults)
         self.isolates = tuple(member for fault in faults for member in fault.isolates)
+
+    def end_after(self, hold_s: float) -> None:
+        """Pass the duration to the faults that can end by themselves."""
+        for fault in self._faults:
+            if isinstance(fault, Timed):
+                fault.end_after(hold_s)
 
     def inject(self) -> float:
         """Inject all faults concurrently and return the earliest injection time. Their errors propagate."""

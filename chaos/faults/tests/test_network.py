@@ -86,11 +86,10 @@ def test_the_command_port_is_exempted_in_both_directions_before_the_drop_rules()
     text = restore_text("C", [*spared(10250), *DROP_INCOMING, *DROP_OUTGOING])
     assert [line for line in text.splitlines() if line.startswith("-A")] == [
         "-A C -p tcp --dport 10250 -j RETURN",
-        "-A C  -j DROP",
         "-A C -p tcp --sport 10250 -j RETURN",
         "-A C  -j DROP",
-    ]
-    assert spared(0) == []
+    ] * 2
+    assert spared() == []
 
 
 def test_no_rules_change_nothing() -> None:
@@ -193,7 +192,9 @@ def test_the_undo_timer_removes_the_rules(network: LocalShell, tmp_path: Path) -
     armed = f"PATH={tmp_path}:$PATH; {ARM}"
     assert len(sh(armed, "180", name, REMOVE_CHAINS, CHAIN, shell=network)) == 2
     assert received(network, "127.0.0.2") == 1
-    assert f"--on-active=180 --timer-property=AccuracySec=1s --unit={name}" in (tmp_path / "args").read_text()
+    assert (
+        f"--on-active=180 --timer-property=AccuracySec=10ms --unit={name}" in (tmp_path / "args").read_text()
+    )
     assert Path(f"/run/{name}.sh").exists()
     sh(DISARM, name)
     assert not Path(f"/run/{name}.sh").exists()

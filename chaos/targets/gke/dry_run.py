@@ -18,11 +18,12 @@ from kube_flask.chaos.kube import Kube, NodeInfo, PodInfo
 from kube_flask.chaos.observers import recorder
 from kube_flask.chaos.observers.on_node import command
 from kube_flask.chaos.run import check
-from kube_flask.chaos.target import MARK, Fault
+from kube_flask.chaos.target import MARK, Fault, Timed
 from kube_flask.chaos.targets.clients import role_of
 from kube_flask.chaos.targets.gke.clients import inside, pings
 from kube_flask.chaos.targets.gke.gke_target import GkeTarget, as_settings_error, settings_of
 from kube_flask.chaos.targets.gke.nodes import CALL_S, SHELL_DAEMONSET, Command, CommandRunner, kubectl
+from kube_flask.chaos.targets.gke.timed_cut import WAS_CUT
 from kube_flask.gke.plan import guard, to_remove
 from kube_flask.gke.run import DOWN_IN_CLUSTER, Run
 from kube_flask.gke.settings import GkeSettings
@@ -68,6 +69,7 @@ class DryRunCluster(CommandRunner, Kube):
         self._answers = {
             PROCESSES: "\n".join(f"{a} {b} {c}) S {d} {'0 ' * 17}{a}000 0|{e}" for a, b, c, d, e in EXAMPLES),
             SIGNAL: "sent 102",
+            WAS_CUT: "cut",
             f"={SHELL_DAEMONSET},": json.dumps({"items": shells}),
             "ha status": json.dumps({"nodes": nodes, "why": []}),
         }
@@ -86,9 +88,7 @@ class DryRunCluster(CommandRunner, Kube):
         return next((answer for part, answer in self._answers.items() if part in line), "")
 
     def _gcloud(self, words: tuple[str, ...]) -> str:
-        if state := {"stop": "TERMINATED", "start": "RUNNING"}.get(words[3]):
-            self._instances[words[4]]["status"] = state
-        elif words[2] == "instance-groups":
+        if words[2] == "instance-groups":
             for instance in self._instances.values():
                 instance["creationTimestamp"] = "recreated"
         return json.dumps(list(self._instances.values()))
@@ -222,4 +222,6 @@ def _play(target: GkeTarget, steps: tuple[FaultStep, ...], say: Say) -> None:
                 f"cat {script}; echo {target.writer.password}; cat" if target.writer else f"cat {script} -"
             )
             say(f"(wc -c < {script}; {given}) | {shlex.join(watch)}")
+        if isinstance(fault, Timed):
+            fault.end_after(step.hold_s)
         fault.inject()

@@ -70,13 +70,13 @@ WORK = "/work"
 EXISTS = "AlreadyExists"
 """The text in kubectl's error when an object already exists."""
 NO_SELF_HEAL_TIMER = ("cpu-hog", "node-killed", "node-drained", "node-recreated")
-"""Faults that need no self-heal timer on the node: CPU hogs end by themselves, and API calls undo the others."""
+"""Faults that need no self-heal timer on the node: they end by themselves, or API calls undo them."""
 LEASE_S = 180.0
 """A node undoes its faults by itself after this many seconds, in case the chaos process has died."""
 SPARE_S = 60.0
 """The margin between the longest allowed hold and a node's self-heal, which allows for a slow heal."""
-KUBELET = 10250
-"""The kubelet's port. Network faults leave it open, because the heal reaches the node through `kubectl exec`."""
+EXEC_PORTS = 10250, 8132
+"""The ports of the kubelet and of GKE's Konnectivity tunnels. Network faults leave them open for `kubectl exec`."""
 READY_S = 300.0
 CLIENTS_S = 7200.0
 STATUS_S = 30.0
@@ -96,7 +96,7 @@ class GkeTarget(KubernetesTarget):
         self._settings, self._kube, self._tool, self._role = settings, kube, tool, role
         self._runner = secrets.token_hex(4)
         nodes = GkeNodes(tool, settings, self._runner)
-        self.control = Control(kube, nodes, lease_s=LEASE_S, spared_port=KUBELET, ready_s=READY_S)
+        self.control = Control(kube, nodes, lease_s=LEASE_S, spared_ports=EXEC_PORTS, ready_s=READY_S)
         self._offset = 0.0
         """Seconds to add to the clients' clock to get this machine's."""
 

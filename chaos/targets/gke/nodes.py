@@ -1,4 +1,4 @@
-"""GKE's nodes: gcloud stops and starts them, and kubectl runs commands on them through a privileged pod."""
+"""GKE's nodes: gcloud resets and recreates them, and kubectl runs commands on them through a privileged pod."""
 
 from __future__ import annotations
 
@@ -10,16 +10,18 @@ import subprocess
 import threading
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import NoReturn, cast
 
 from kube_flask.base.kubectl import EXEC_EXIT_NOTICE, Kubectl
 from kube_flask.chaos.faults.control import RUN_S, RUNNING, ClusterFault, FaultError
+from kube_flask.chaos.faults.kinds import DROP_RULES, FaultKind
 from kube_flask.chaos.faults.kinds import KINDS as ALL
-from kube_flask.chaos.faults.kinds import FaultKind
 from kube_flask.chaos.faults.nodes import wait_ready
 from kube_flask.chaos.kube import COMPONENT
 from kube_flask.chaos.target import wait_until
+from kube_flask.chaos.targets.gke.timed_cut import TimedCut
 from kube_flask.gke.settings import GkeSettings
 from kube_flask.gke.tool import PROGRAMS, named
 
@@ -43,6 +45,7 @@ POLL_S = 5.0
 SLACK_S = 20.0
 """Extra time for a command's round trip to the node, through the API server and the kubelet."""
 READY_S = 180.0
+BOOTING = "booting"
 DOWN = ("terminated", "stopped", "suspended")
 ABSENT = ("node-paused", "api-server-stopped")
 """Faults that GKE cannot do: a VM cannot be paused without notifying its OS, and Google runs the control plane."""
@@ -162,6 +165,8 @@ class GkeNodes:
         self._tool, self._settings, self._runner = tool, settings, runner
         self._pods: dict[str, str] = {}
         self._pods_lock = threading.Lock()
+        self._booting: set[str] = set()
+        """The nodes that were reset. Google calls them running, although no command reaches them yet."""
 
     def run(self, node: str, argv: Sequence[str], timeout_s: float = RUN_S) -> str:
         """Run a command on a node and return its stdout, retrying if the node's pod changed. Raises FaultError."""
@@ -202,18 +207,21 @@ class GkeNodes:
 
     def states(self) -> Mapping[str, str]:
         """Return the state of every node. Raises FaultError."""
-        return {name: instance.state for name, instance in self.instances().items()}
+        return {name: BOOTING if name in self._booting else vm.state for name, vm in self.instances().items()}
 
     def kill(self, node: str) -> None:
-        """Stop a node's VM, and return as soon as it has begun to stop. Raises FaultError."""
-        self._compute(node, "instances", "stop", node, "--async")
-        # Wait for the state to change. A heal that still saw the VM running would not start it again.
-        if not wait_until(lambda: self.states().get(node) != RUNNING, CALL_S):
-            raise FaultError(f"{node} still runs {CALL_S:g} s after the stop request; see the Cloud console.")
+        """Reset a node's VM. Raises FaultError.
+
+        `instances stop` would shut the node down in order, and its instance group would then recreate it.
+        """
+        self._booting.add(node)
+        self._compute(node, "instances", "reset", node)
+        self._pods.pop(node, None)
 
     def start(self, node: str) -> None:
         """Wait until a node's VM runs, starting it if it is stopped. Raises FaultError."""
         deadline = time.monotonic() + UP_S
+        self._booting.discard(node)
         while (state := self.states().get(node, "gone")) != RUNNING:
             if time.monotonic() > deadline:
                 raise FaultError(
@@ -248,6 +256,26 @@ class GkeNodes:
         self._tool.run(gcloud(self._settings, *words, f"--zone={zone}", "--quiet"), UP_S)
 
 
+class NodeReset(ClusterFault):
+    """A fault in which a node loses its power, and boots again at once."""
+
+    def __post_init__(self) -> None:
+        self._reset_at: float | None = None
+
+    def inject(self) -> float:
+        """Reset the node's VM. Raises FaultError."""
+        at = time.monotonic()
+        self.control.nodes.kill(self.on)
+        self._reset_at = time.time()
+        return at
+
+    def heal(self) -> None:
+        """Wait until the new kubelet reports that the node is Ready. Raises FaultError."""
+        if self._reset_at is not None:
+            wait_ready(self.control, {self.on: self._reset_at})
+        self.control.nodes.start(self.on)
+
+
 class NodeRecreated(ClusterFault):
     """A fault in which the instance group recreates a node under the same name, with an empty boot disk."""
 
@@ -279,6 +307,11 @@ class NodeRecreated(ClusterFault):
 
 KINDS: Mapping[str, FaultKind] = {
     **{name: kind for name, kind in ALL.items() if name not in ABSENT},
+    **{
+        name: replace(ALL[name], make=partial(TimedCut, places=DROP_RULES[f"cut {how}"], isolating=True))
+        for name, how in (("node-cut", "both"), ("node-deaf", "incoming"), ("node-mute", "outgoing"))
+    },
+    "node-killed": replace(ALL["node-killed"], make=NodeReset, summary="the node's VM is reset"),
     "node-recreated": FaultKind(
         "node-recreated",
         "the node's VM is deleted and recreated by its managed instance group",

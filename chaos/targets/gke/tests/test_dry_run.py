@@ -11,6 +11,7 @@ import pytest
 from kube_flask.chaos.cli import main
 from kube_flask.chaos.experiment import load, names
 from kube_flask.chaos.settings import SettingsError
+from kube_flask.chaos.targets.gke import timed_cut
 from kube_flask.chaos.targets.gke.gke_target import check_holds, confirm
 from kube_flask.gke.tests.examples import ROOT, SETTINGS
 from kube_flask.gke.tests.recorded import ON, Tools
@@ -30,6 +31,7 @@ OURS = {"made-by-kube-flask": "kube-flask"}
 
 @pytest.fixture
 def tools(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Tools:
+    monkeypatch.setattr(timed_cut, "START_S", 0.0)
     made = Tools(monkeypatch, tmp_path)
     made.left = listed(**OURS)
     return made
@@ -47,13 +49,15 @@ def called(capsys: Out, *words: str) -> tuple[int, str]:
         ("pod-lost", ["delete pod postgres-0 --grace-period=0 --force", "KILL 101:"]),
         (
             "node-killed",
-            ["compute instances stop NODE-OF-POSTGRES-0 --async", "instances start NODE-OF-POSTGRES-0"],
+            ["compute instances reset NODE-OF-POSTGRES-0 --zone"],
         ),
         (
             "node-cut",
             [
                 "--on-active",
                 "--dport 10250 -j RETURN",
+                "--dport 8132 -j RETURN",
+                "COMMIT' 20\n",
                 "systemctl stop",
                 "recorder.py -) |",
                 " -- python3 -c ",

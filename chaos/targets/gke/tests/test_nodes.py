@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from chaos.conftest import Postgres
 from kube_flask.base.kubectl import EXEC_EXIT_NOTICE
 from kube_flask.chaos.faults.control import RUN_S, Control, FaultError
 from kube_flask.chaos.history import History
+from kube_flask.chaos.kube import NodeInfo
 from kube_flask.chaos.target import TargetError
 from kube_flask.chaos.targets.client_plan import Plan
 from kube_flask.chaos.targets.gke import nodes as gke_nodes
@@ -89,6 +91,24 @@ def test_heal_waits_for_a_recreated_node() -> None:
     with pytest.raises(FaultError, match="n are not Ready"):
         fault.heal()
     assert tool.calls.count("managed") == 1
+
+
+def test_a_reset_node_takes_no_commands_until_its_new_kubelet_is_ready(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    tool = Scripted(list=states("RUNNING"), reset=[""])
+    nodes, kube = GkeNodes(tool, SETTINGS), DryRunCluster(SETTINGS, lambda line: None)
+    infos = [NodeInfo("n", "", "", True, time.time() - 5, True)]
+    monkeypatch.setattr(kube, "node_infos", lambda: infos)
+    control = Control(kube, nodes, ready_s=0)
+    fault = KINDS["node-killed"].build(control, "n")
+    fault.inject()
+    with pytest.raises(FaultError, match="n are not Ready"):
+        fault.heal()
+    assert control.running() == []
+    infos[0] = NodeInfo("n", "", "", True, time.time(), True)
+    fault.heal()
+    assert (control.running(), tool.calls.count("reset")) == (["n"], 1)
 
 
 def test_faults_that_gke_cannot_do_are_rejected() -> None:
