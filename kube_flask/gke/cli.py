@@ -9,7 +9,7 @@ from pathlib import Path
 
 from rich.console import Console
 
-from kube_flask.base import paths
+from kube_flask.base import docker, paths
 from kube_flask.base.settings import cache_dir
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.steps import run_steps, selected
@@ -24,7 +24,7 @@ from kube_flask.typed import typed
 CHANNELS = ("rapid", "regular", "stable")
 STEP_NAMES = tuple(outline.name for outline in UP)
 AFTER = {
-    "tools": lambda shell, settings: tool.found(),
+    "tools": lambda shell, settings: f"{tool.found()}; Docker: {docker.ensure_for_builds(shell, settings)}",
     "credentials": waiting.check_version,
     "todo": application.wait,
 }
@@ -41,7 +41,9 @@ def add_up_options(parser: argparse.ArgumentParser) -> None:
     group = _cluster_options(parser)
     _add_switch(group, "--dry-run", "print every command, change nothing")
     group.add_argument(
-        "--zones", metavar="A,B", help="zones of the nodes (default: the region's first two available zones)"
+        "--zones",
+        metavar="A,B",
+        help="zones of the nodes (default: the region's first three available zones)",
     )
     group.add_argument(
         "--machine-type", metavar="T", help=f"machine type of the nodes (default: {GkeSettings.machine_type})"

@@ -2,7 +2,6 @@
 # command under `run` once for every item that plan.py returns under the command's key. In a command, {it} is that item
 # and {s.…} is a setting; run.py defines the other placeholders.
 queries:
-  account: gcloud auth list --filter=status:ACTIVE --format=json
   project_state: gcloud projects describe {s.project} --format=json
   services: gcloud services list --enabled {json}
   zones: gcloud compute zones list {json}
@@ -20,9 +19,8 @@ queries:
   strays: gcloud compute disks list --filter=labels.{s.mark} {json}
 
 up:
-- {name: tools, title: tools, note: looks for gcloud and gke-gcloud-auth-plugin on PATH}
-- {name: login, title: login, ask: [account]}
-- {name: project, title: project, ask: [project_state]}
+- {name: tools, title: tools, note: "looks for gcloud, gke-gcloud-auth-plugin and Docker"}
+- {name: project, title: login and project, ask: [project_state]}
 - name: services
   title: APIs
   ask: [services]
@@ -50,13 +48,14 @@ up:
   ask: [cluster, operation]
   run:
   - operation: &wait gcloud container operations wait {it} {there} {project}
-  # An upgrade adds a node before it removes one, so that drained pods can be scheduled and the PodDisruptionBudgets do
-  # not block the drain.
+  # If the quota allows it, an upgrade adds a node before it removes one, so that drained pods can be scheduled at once.
+  # With private nodes, GKE may otherwise admit no public address to the API server, and so lock kubectl out.
   - cluster: >-
       {own} gcloud container clusters create {s.name} {there} --node-locations={it[zones]} --num-nodes={s.nodes_per_zone}
       --machine-type={s.machine_type} --disk-type=pd-balanced --disk-size={s.disk_gb}
       --enable-autorepair --enable-autoupgrade --release-channel={s.channel}
-      --max-surge-upgrade=1 --max-unavailable-upgrade=0
+      --max-surge-upgrade={it[surge]} --max-unavailable-upgrade={it[unavailable]}
+      --enable-ip-access --no-enable-master-authorized-networks
       --workload-pool={s.project}.svc.id.goog --workload-metadata=GKE_METADATA
       --service-account={s.node_account} --enable-ip-alias {it[private]} --labels={s.mark} {project}
 - name: credentials
@@ -86,6 +85,7 @@ up:
   run:
   - unlabelled: &label gcloud compute disks add-labels {it.name} --zone={it.zone} --labels={s.disk_mark} {project}
 
+# `down` goes on after a failed command, so that nothing keeps it from deleting what costs money.
 # These steps need the Kubernetes API, so they run only while the cluster is reachable.
 down inside:
 - name: reach

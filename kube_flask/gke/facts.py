@@ -56,7 +56,6 @@ class Facts:
 
     wanted: Mapping[str, str] = field(default_factory=dict)
     """The images that this checkout needs: target → reference with a content-hash tag."""
-    account: str = ""
     project_state: str = ""
     services: frozenset[str] = frozenset()
     zones: tuple[str, ...] = ()
@@ -92,8 +91,6 @@ class Facts:
 def read(name: str, found: Any, s: GkeSettings) -> Any:
     """Parse the JSON result of the query `name` into the value of the Facts field with that name."""
     match name:
-        case "account":
-            return found[0]["account"] if found else ""
         case "project_state":
             return found.get("lifecycleState", "")
         case "services":

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from kube_flask.base import docker
 from kube_flask.base.shell import StepFailed
 from kube_flask.gke.facts import Cluster, Disk, Facts
-from kube_flask.gke.settings import LABEL, MIN_ZONES, GkeSettings
+from kube_flask.gke.settings import DEFAULT_ZONES, LABEL, GkeSettings
 from kube_flask.images import publish
 
 Pending = Mapping[str, Sequence[object]]
@@ -32,11 +32,16 @@ def to_create(s: GkeSettings, f: Facts) -> Pending:
     reachable = f.cluster is not None and f.cluster.status in REACHABLE
     # A STOPPING cluster is being deleted. The delete operation may stay listed briefly after the cluster is gone.
     gone = f.cluster is None or f.cluster.status == "STOPPING"
-    private = s.private_nodes or "IN_USE_ADDRESSES" in quota_shortfall(s, f, upgrade=True, private=False)
+    has_surge = not quota_shortfall(s, f, upgrade=True, private=True)
+    private = s.private_nodes or "IN_USE_ADDRESSES" in quota_shortfall(s, f, upgrade=has_surge, private=False)
     cluster = {
         "zones": ",".join(chosen_zones(s, f)),
         "private": "--enable-private-nodes" if private else "",
+        "surge": int(has_surge),
+        "unavailable": int(not has_surge),
     }
+    images = publish.as_set_options(dict(sorted(f.wanted.items())), (), s.registry)
+    arm = " --set images.platform=linux/arm64" if s.node_architecture == "arm64" else ""
     return {
         "always": [None],
         "apis": [" ".join(apis)] if apis else [],
@@ -47,7 +52,7 @@ def to_create(s: GkeSettings, f: Facts) -> Pending:
         "operation": [f.operation] if f.operation and not reachable else [],
         "cluster": [cluster] if gone else [],
         "images": [{"platform": platform(s)}] if {*f.wanted.values()} - f.images else [],
-        "manifests": [publish.as_set_options(dict(sorted(f.wanted.items())), (), s.registry)],
+        "manifests": [images + arm],
         "unlabelled": unlabelled(f),
     }
 
@@ -76,11 +81,11 @@ def unlabelled(f: Facts) -> list[Disk]:
 
 
 def platform(s: GkeSettings, machine: str = "", target_platform: str | None = None) -> str:
-    """Return the command prefix that makes Docker build for the nodes' architecture (T2A is Arm), if one is needed.
+    """Return the command prefix that makes Docker build for the nodes' architecture, if one is needed.
 
     `machine` and `target_platform` are passed to `docker.architecture`.
     """
-    nodes = "arm64" if s.machine_type.startswith("t2a-") else "amd64"
+    nodes = s.node_architecture
     try:
         native = docker.architecture(machine, target_platform) == nodes
     except StepFailed:
@@ -99,7 +104,7 @@ def is_reachable(f: Facts) -> bool:
 
 def chosen_zones(s: GkeSettings, f: Facts) -> tuple[str, ...]:
     """Return the nodes' zones. If the zones could not be queried, assume the usual names."""
-    return s.zones or (f.zones or tuple(f"{s.region}-{letter}" for letter in "abc"))[:MIN_ZONES]
+    return s.zones or (f.zones or tuple(f"{s.region}-{letter}" for letter in "abc"))[:DEFAULT_ZONES]
 
 
 def quota_shortfall(s: GkeSettings, f: Facts, *, upgrade: bool, private: bool) -> str:
@@ -120,16 +125,22 @@ def quota_shortfall(s: GkeSettings, f: Facts, *, upgrade: bool, private: bool) -
 
 def checks(s: GkeSettings, f: Facts) -> Iterator[tuple[str, object, str, str]]:
     """Yield the checks as (step, failed, message, advice). A check without advice is only a warning."""
-    yield "login", not f.account, "gcloud is not logged in", "gcloud auth login"
     why = f"project {s.project} is {f.project_state or 'in an unknown state'}, not ACTIVE"
     yield "project", f.project_state != "ACTIVE", why, "gcloud projects list"
 
     absent = [zone for zone in s.zones if zone not in f.zones]
     named = (
-        f"{', '.join(absent)} in --zones is not available" if absent else "fewer than two zones are available"
+        f"{', '.join(absent)} in --zones is not available"
+        if absent
+        else "fewer than three zones are available"
     )
     why = f"{s.region}: {named}; available: {', '.join(f.zones) or 'none'}"
-    yield "zones", absent or len(f.zones) < MIN_ZONES, why, "choose others with --zones or --region"
+    yield (
+        "zones",
+        absent or (not s.zones and len(f.zones) < DEFAULT_ZONES),
+        why,
+        "choose others with --zones or --region",
+    )
 
     nodes = f"{len(chosen_zones(s, f)) * s.nodes_per_zone} nodes of {s.machine_type}"
     # An existing cluster already counts towards the quota usage.
@@ -137,7 +148,7 @@ def checks(s: GkeSettings, f: Facts) -> Iterator[tuple[str, object, str, str]]:
     why = f"the quota is too low for {nodes} ({lacking})"
     yield "zones", lacking, why, f"{QUOTA_ADVICE}, or choose another --region, or fewer or smaller machines"
     lacking = f.cluster is None and quota_shortfall(s, f, upgrade=True, private=True)
-    yield "zones", lacking, f"the quota is too low to upgrade {nodes} ({lacking}): {QUOTA_ADVICE}", ""
+    yield "zones", lacking, f"upgrades will replace nodes without adding one first ({lacking})", ""
 
     foreign = f"exists but was not created by `up` (it lacks the label {LABEL}), so it is left unchanged"
     yield "registry", f.repository is False, f"the repository {s.name} {foreign}", "choose another --name"

@@ -5,12 +5,13 @@ from dataclasses import replace
 
 from rich.console import Console
 
-from kube_flask.base.shell import Shell
+from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.steps import run_steps
 from kube_flask.gke import plan
 from kube_flask.gke.facts import Disk, Facts
 from kube_flask.gke.run import DOWN, DOWN_IN_CLUSTER, Run
 from kube_flask.gke.settings import GkeSettings
+from kube_flask.typed import typed
 
 QUERIES = ("project_state", "cluster", "operation", "repository", "node_account", "disks", "strays")
 
@@ -52,6 +53,45 @@ def kept_resources(s: GkeSettings, f: Facts, delete_disks: bool) -> list[str]:
     ]
 
 
+def _query_the_rest(run: Run, shell: Shell) -> list[str]:
+    """Query everything but the cluster, and return the errors. What cannot be queried is not deleted."""
+    failures = []
+    for name in (name for name in (*QUERIES, "roles") if name != "cluster"):
+        try:
+            run.query_once(shell, name)
+        except StepFailed as failure:
+            failures.append(str(failure))
+    return failures
+
+
+def _reach(run: Run, shell: Shell, console: Console) -> bool:
+    """Fetch the kubeconfig and list the volumes. Return whether that worked, and otherwise print the consequences."""
+    try:
+        run.ensure(shell, DOWN_IN_CLUSTER[0])
+        # If `up` was interrupted before it labelled the disks, only Kubernetes knows about them.
+        run.query(shell, "volumes")
+    except StepFailed as failure:
+        console.out(
+            f"The API server cannot be reached: {failure}",
+            "The volumes therefore cannot be marked to be retained, so GKE may delete their disks with the cluster.",
+            "If you added a load balancer, it may stay; see "
+            f"`gcloud compute forwarding-rules list --project={run.settings.project}`.",
+            sep="\n",
+        )
+        return False
+    return True
+
+
+def _report(failures: list[str], s: GkeSettings, console: Console) -> bool:
+    """Print the errors, and return whether there were none."""
+    if failures:
+        again = typed(
+            f"Resources may be left and cost money. To see and delete them: {s.command_line('down')}"
+        )
+        console.out(*dict.fromkeys(failures), again, sep="\n")
+    return not failures
+
+
 def down(
     s: GkeSettings, console: Console, confirm: Callable[[str], bool], *, delete_disks: bool, dry: bool
 ) -> bool:
@@ -63,17 +103,16 @@ def down(
         return plan.to_remove(s, f, labelled if delete_disks else ())
 
     run, shell = Run(s, left_over, plan.guard), Shell(s.logs / "preflight.log")
-    run.query_once(shell, *QUERIES, "roles")
+    # Only this query is essential: it shows whether the cluster is ours.
+    run.query_once(shell, "cluster")
     plan.guard("", s, run.facts)
-    steps = [*(DOWN_IN_CLUSTER if plan.is_reachable(run.facts) else ()), *DOWN]
-    if plan.is_reachable(run.facts):
-        # Fetch the kubeconfig and list the volumes. If `up` was interrupted before it labelled the disks, only
-        # Kubernetes knows about them.
-        run.ensure(shell, DOWN_IN_CLUSTER[0])
-        run.query(shell, "volumes")
+    failures = _query_the_rest(run, shell)
+    is_reachable = plan.is_reachable(run.facts) and _reach(run, shell, console)
+    steps = [*(DOWN_IN_CLUSTER if is_reachable else ()), *DOWN]
+    run.failures = failures
     if dry:
         console.out(*run.dry_run(steps, Shell(s.logs / "dry-run.log")), sep="\n")
-        return True
+        return _report(failures, s, console)
     before = after = run.facts
     if going := deleted_resources(s, before, delete_disks):
         console.out("Will be deleted:", *going, sep="\n  ")
@@ -84,8 +123,10 @@ def down(
         if not run_steps([run.step(outline) for outline in steps], s.logs, console):
             return False
         after = replace(run.facts, cluster=None, volumes=())
-    else:
+    elif not failures:
         console.out(f"nothing to delete for {s.description}")
+    if not _report(failures, s, console):
+        return False
     there = {disk.name for disk in after.disks}
     if lost := [disk.name for disk in before.all_disks if disk.name not in there and not delete_disks]:
         console.out(

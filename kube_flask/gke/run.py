@@ -3,7 +3,8 @@
 import json
 import shlex
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -20,7 +21,7 @@ from kube_flask.gke.settings import GkeSettings
 COMMANDS: Mapping[str, Any] = yaml.safe_load(
     Path(__file__).with_name("create_and_delete_cluster.yaml").read_text()
 )
-REQUIRED_QUERIES = frozenset({"account", "project_state"})
+REQUIRED_QUERIES = frozenset({"project_state"})
 """A dry run stops if one of these queries fails, because all other queries would then fail too, each slowly."""
 
 
@@ -71,6 +72,8 @@ class Run:
     facts: Facts = field(default_factory=Facts)
     after: Mapping[str, Callable[[Shell, GkeSettings], str]] = field(default_factory=dict)
     """Maps a step to the check or wait that follows its commands."""
+    failures: list[str] | None = None
+    """If this is a list, a step adds the error of a failed query or command to it, and goes on."""
 
     def commands(self, outline: Outline) -> list[str]:
         """Return the step's commands that still have to run."""
@@ -86,15 +89,28 @@ class Run:
 
     def ensure(self, shell: Shell, outline: Outline) -> str:
         """Run a step's queries, checks and commands, and return a summary. Raises StepFailed."""
+        lines: list[str] = []
         for name in outline.ask:
-            self.query(shell, name)
-        lines = [self.check(outline.name, self.settings, self.facts)]
+            with self._collecting_failure(lines):
+                self.query(shell, name)
+        lines.append(self.check(outline.name, self.settings, self.facts))
         for line in self.commands(outline):
-            tool.change(shell, line, self.settings)
-            lines.append(tool.named(line))
+            with self._collecting_failure(lines):
+                tool.change(shell, line, self.settings)
+                lines.append(tool.named(line))
         if outline.name in self.after:
             lines.append(self.after[outline.name](shell, self.settings))
         return "; ".join(filter(None, lines)) or "nothing to do"
+
+    @contextmanager
+    def _collecting_failure(self, summary: list[str]) -> Iterator[None]:
+        try:
+            yield
+        except StepFailed as failure:
+            if self.failures is None:
+                raise
+            self.failures.append(str(failure))
+            summary.append(str(failure).splitlines()[0].removesuffix(":"))
 
     def query_command(self, name: str) -> str:
         """Return the command line of a read-only query that prints JSON."""
@@ -123,7 +139,7 @@ class Run:
 
         The read-only queries really run, so that the list contains only the remaining work. A query about a resource
         that does not exist yet fails, which is noted in the list. Raises StepFailed if a check would stop the real run,
-        or if the account or the project cannot be queried.
+        or if the project cannot be queried.
         """
         lines: list[str] = []
         for number, outline in enumerate(outlines, 1):

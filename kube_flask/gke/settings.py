@@ -13,7 +13,8 @@ DISK_LABEL = "kube-flask-database"
 """The label on the database disks. LABEL is not enough, because GKE copies it to every disk that a node attaches."""
 MIN_NODES = 3
 """One node per PostgreSQL instance, because two instances never share a node."""
-MIN_ZONES = 2
+MIN_ZONES, DEFAULT_ZONES = 2, 3
+"""With three zones, each has one instance, so any one can fail."""
 PROJECT = re.compile(r"[a-z][-a-z0-9]{4,28}[a-z0-9]")
 REGION = re.compile(r"[a-z]+-[a-z]+[0-9]+")
 ZONE = re.compile(r"([a-z]+-[a-z]+[0-9]+)-[a-z]")
@@ -32,10 +33,11 @@ class GkeSettings(Settings):
     project: str
     region: str = "us-central1"
     zones: tuple[str, ...] = ()
-    """The nodes' zones. If empty, the region's first two available zones are used."""
+    """The nodes' zones. If empty, the region's first three available zones are used."""
     machine_type: str = "e2-standard-2"
-    """With this type, four nodes plus two surge nodes in an upgrade use 12 CPUs, a new project's whole quota."""
+    """With this type, six nodes use 12 CPUs, a new project's whole quota."""
     nodes_per_zone: int = 2
+    """A drained instance must stay in the zone of its disk, and chaos experiments need a node without an instance."""
     channel: str = "regular"
     private_nodes: bool = False
     """Create nodes without public IP addresses. They need none, because the images come from Artifact Registry."""
@@ -48,7 +50,7 @@ class GkeSettings(Settings):
 
     def __post_init__(self) -> None:
         """Raise ValueError for the first invalid option, with a hint at a valid value."""
-        zones = len(self.zones) or MIN_ZONES
+        zones = len(self.zones) or DEFAULT_ZONES
         least = -(-MIN_NODES // zones)
         elsewhere = [z for z in self.zones if not (found := ZONE.fullmatch(z)) or found[1] != self.region]
         rules = {
@@ -81,6 +83,11 @@ class GkeSettings(Settings):
         for message, holds in rules.items():
             if not holds:
                 raise ValueError(message)
+
+    @property
+    def node_architecture(self) -> str:
+        """The nodes' processor architecture. T2A is the only Arm family with persistent disks."""
+        return "arm64" if self.machine_type.startswith("t2a-") else "amd64"
 
     @property
     def context(self) -> str:

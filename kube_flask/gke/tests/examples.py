@@ -23,10 +23,9 @@ SETTINGS = made()
 RUNNING = Cluster("RUNNING", ours=True)
 DISKS = (Disk("pvc-0", ZONES[0], 20, "pvc-0"), Disk("pvc-1", ZONES[1], 20, "pvc-1", retained=True))
 IMAGES = {"todo": f"{SETTINGS.registry}/todo:1", "postgres": f"{SETTINGS.registry}/postgres:2"}
-NOTHING = Facts(IMAGES, account="me@example.com", project_state="ACTIVE")
+NOTHING = Facts(IMAGES, project_state="ACTIVE")
 ALL = Facts(
     IMAGES,
-    account="me@example.com",
     project_state="ACTIVE",
     services=frozenset(f"{api}.googleapis.com" for api in APIS),
     zones=ZONES,

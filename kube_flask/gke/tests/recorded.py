@@ -1,7 +1,7 @@
 """A fake gcloud and kubectl that replay a recording, and require the same commands in the same order.
 
 A recording consists of `$ COMMAND` lines, each followed by its output. Output that starts with `! ` is the stderr of a
-failed command. The commands were validated by gcloud 578.0.0's argument parser when they were recorded.
+failed command. Recordings serve the short tests of errors and dry runs; test_real_gcloud.py checks the commands.
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ class Tools:
         self.cache = cache_dir(os.environ) / "gke" / "my-shop-1234_us-central1_kube-flask"
         monkeypatch.setattr(subprocess, "Popen", self.started)
         monkeypatch.setattr(tool, "found", lambda: "all installed")
+        monkeypatch.setattr(cli.docker, "ensure_for_builds", lambda shell, settings: "running")
         monkeypatch.setattr(rollout, "POLL_S", 0.0)
         monkeypatch.setattr(up_readiness, "round_trip", lambda url: None)
         monkeypatch.setattr(cli.publish, "by_content", self.wanted)

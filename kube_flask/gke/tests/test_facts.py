@@ -36,7 +36,6 @@ def operation(target: str, status: str = "RUNNING") -> list[dict[str, str]]:
 @pytest.mark.parametrize(
     ("name", "answer", "expected"),
     [
-        ("account", [], ""),
         ("project_state", {"lifecycleState": "DELETE_REQUESTED"}, "DELETE_REQUESTED"),
         # AI zones are skipped, because they fail together with their parent zone.
         (

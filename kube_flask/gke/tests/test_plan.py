@@ -10,6 +10,7 @@ from kube_flask.gke.settings import GkeSettings
 from kube_flask.gke.tests.examples import ALL, DISKS, NOTHING, RUNNING, SETTINGS, ZONES, made
 
 EMPTY = replace(ALL, cluster=None)
+LARGE = replace(EMPTY, quota={"IN_USE_ADDRESSES": 10.0}, cpus={})
 MAKING, STOPPING = replace(RUNNING, status="PROVISIONING"), replace(RUNNING, status="STOPPING")
 FOREIGN = replace(ALL, cluster=replace(RUNNING, ours=False), repository=False, node_account=False)
 
@@ -74,7 +75,7 @@ def test_every_command_renders_and_names_the_project() -> None:
             assert "gcloud" not in line or "configure-docker" in line or "my-shop-1234" in line
 
 
-@pytest.mark.parametrize("facts", [ALL, EMPTY])
+@pytest.mark.parametrize("facts", [ALL, LARGE])
 def test_all_checks_pass_in_a_healthy_project(facts: Facts) -> None:
     assert {plan.check(one.name, SETTINGS, facts) for one in UP} == {""}
 
@@ -82,7 +83,6 @@ def test_all_checks_pass_in_a_healthy_project(facts: Facts) -> None:
 @pytest.mark.parametrize(
     ("step", "settings", "facts", "message", "advice"),
     [
-        ("login", SETTINGS, Facts(), "gcloud is not logged in", "gcloud auth login"),
         (
             "project",
             SETTINGS,
@@ -100,22 +100,22 @@ def test_all_checks_pass_in_a_healthy_project(facts: Facts) -> None:
         (
             "zones",
             SETTINGS,
-            replace(EMPTY, zones=ZONES[:1]),
-            "fewer than two zones are available",
+            replace(EMPTY, zones=ZONES[:2]),
+            "fewer than three zones are available",
             "--region",
         ),
         (
             "zones",
             SETTINGS,
             replace(EMPTY, quota={"CPUS": 6.0}),
-            "too low for 4 nodes of e2-standard-2 (CPUS: 8 needed, 6 left)",
+            "too low for 6 nodes of e2-standard-2 (CPUS: 12 needed, 6 left)",
             "--region",
         ),
         (
             "zones",
             made(machine_type="n2-standard-4"),
             replace(EMPTY, quota={"CPUS": 24.0, "N2_CPUS": 8.0}, cpus={"CPUS_ALL_REGIONS": 4.0}),
-            "(N2_CPUS: 16 needed, 8 left, CPUS_ALL_REGIONS: 16 needed, 4 left)",
+            "(N2_CPUS: 24 needed, 8 left, CPUS_ALL_REGIONS: 24 needed, 4 left)",
             "request an increase under IAM",
         ),
         ("registry", SETTINGS, FOREIGN, "the repository kube-flask exists but was not created", "--name"),
@@ -144,27 +144,37 @@ def test_a_cluster_in_the_error_state_can_be_deleted() -> None:
     assert plan.guard("cluster", SETTINGS, replace(ALL, cluster=replace(RUNNING, status="ERROR"))) == ""
 
 
-def test_too_little_quota_for_an_upgrade_is_only_a_warning() -> None:
-    warning = plan.check("zones", made(nodes_per_zone=3), EMPTY)
-    assert "too low to upgrade 6 nodes of e2-standard-2 (CPUS_ALL_REGIONS: 16 needed, 12 left, " in warning
+def test_too_little_quota_for_surge_nodes_is_only_a_warning() -> None:
+    assert "without adding one first (CPUS_ALL_REGIONS: 18 needed, 12 left, " in plan.check(
+        "zones", SETTINGS, EMPTY
+    )
 
 
 @pytest.mark.parametrize(
-    ("settings", "facts", "zones", "private"),
+    ("settings", "facts", "zones", "private", "surge"),
     [
-        (SETTINGS, EMPTY, ZONES[:2], False),
-        (SETTINGS, NOTHING, ZONES[:2], False),
-        (SETTINGS, replace(EMPTY, zones=ZONES[1:]), ZONES[1:3], False),
-        (made(zones=ZONES[1:], private_nodes=True), EMPTY, ZONES[1:], True),
+        (SETTINGS, EMPTY, ZONES[:3], False, 0),
+        (SETTINGS, LARGE, ZONES[:3], False, 1),
+        (SETTINGS, NOTHING, ZONES[:3], False, 1),
+        (SETTINGS, replace(EMPTY, zones=ZONES[1:]), ZONES[1:], False, 0),
+        (made(zones=ZONES[2:], private_nodes=True), EMPTY, ZONES[2:], True, 1),
         # Some new projects have a quota of only four IP addresses.
-        (SETTINGS, replace(EMPTY, quota={"IN_USE_ADDRESSES": 4.0}), ZONES[:2], True),
+        (SETTINGS, replace(EMPTY, quota={"IN_USE_ADDRESSES": 4.0}), ZONES[:3], True, 0),
     ],
 )
-def test_zones_and_private_nodes_follow_the_settings_and_quota(
-    settings: GkeSettings, facts: Facts, zones: tuple[str, ...], private: bool
+def test_the_nodes_follow_the_settings_and_quota(
+    settings: GkeSettings, facts: Facts, zones: tuple[str, ...], private: bool, surge: int
 ) -> None:
     expected = {"zones": ",".join(zones), "private": "--enable-private-nodes" if private else ""}
-    assert plan.to_create(settings, facts)["cluster"] == [expected]
+    assert plan.to_create(settings, facts)["cluster"] == [
+        expected | {"surge": surge, "unavailable": 1 - surge}
+    ]
+
+
+@pytest.mark.parametrize(("machine_type", "is_arm"), [("t2a-standard-2", True), ("t2d-standard-2", False)])
+def test_the_manifests_name_the_platform_of_arm_nodes(machine_type: str, is_arm: bool) -> None:
+    [options] = plan.to_create(made(machine_type=machine_type), ALL)["manifests"]
+    assert ("images.platform=linux/arm64" in str(options)) is is_arm
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from kube_flask.base.settings import exclusive_lock
-from kube_flask.gke import tool
+from kube_flask.base.shell import StepFailed
+from kube_flask.gke import cli, tool
 from kube_flask.gke.tests.examples import made
 from kube_flask.gke.tests.recorded import Tools, parts
 
@@ -27,8 +28,7 @@ def tools(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Tools:
 @pytest.mark.parametrize(
     ("recording", "words", "expected_text"),
     [
-        ("up", ("up",), "a todo was written and read back through kubectl port-forward"),
-        ("up-again", ("up",), "service/todo 8081:80   # serves the application"),
+        ("up", ("up",), "service/todo 8081:80   # serves the application"),
         ("status", ("status",), "RUNNING, 4 nodes e2-standard-2 in us-central1-a, us-central1-b, 1.35"),
         ("down", ("down", "--yes"), "Will be kept:\n  the disk pvc-0 in us-central1-a (20 GB)"),
         (
@@ -78,11 +78,14 @@ def test_concurrent_commands_on_one_cluster_are_refused(
     assert "another `kube-flask` command is running" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize(("recording", "command"), [("up-again", "up"), ("down", "down")])
+@pytest.mark.parametrize(("recording", "command"), [("up", "up"), ("down", "down")])
 def test_a_cluster_without_our_label_is_left_alone(
     recording: str, command: str, tools: Tools, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    foreign = [(line, recorded.replace("resourceLabels", "x")) for line, recorded in parts(recording)]
+    cluster = parts("down")[0][1].replace("resourceLabels", "x")
+    foreign = [
+        (line, cluster if "clusters list" in line else recorded) for line, recorded in parts(recording)
+    ]
     assert tools.run(foreign, command, *(["--yes"] if command == "down" else [])) == 1
     assert "does not carry the label made-by-kube-flask=kube-flask" in capsys.readouterr().out
     assert any("get-credentials" in line for line, _ in tools.left)
@@ -106,3 +109,53 @@ def test_a_propagation_error_is_retried(tools: Tools, monkeypatch: pytest.Monkey
     ]
     assert tools.run(twice, "up") == 0
     assert tools.left == []
+
+
+@pytest.mark.parametrize(
+    "broken",
+    [
+        "projects describe",
+        "disks list",
+        "delete service",
+        "patch pv",
+        "clusters delete",
+        "remove-iam-policy-binding",
+    ],
+)
+def test_down_goes_on_after_a_failure_and_reports_it(
+    broken: str, tools: Tools, capsys: pytest.CaptureFixture[str]
+) -> None:
+    failing = [(line, "! ERROR: denied" if broken in line else recorded) for line, recorded in parts("down")]
+    if broken == "disks list":
+        # Without the list, `down` takes the disks for unlabelled.
+        place = next(number for number, (line, _) in enumerate(failing) if "patch pv" in line)
+        failing[place:place] = [one for one in parts("up") if "add-labels" in one[0]]
+    assert (tools.run(failing, "down", "--yes"), tools.left) == (1, [])
+    assert "ERROR: denied\nResources may be left" in capsys.readouterr().out
+
+
+def test_down_deletes_a_cluster_that_kubectl_cannot_reach(
+    tools: Tools, capsys: pytest.CaptureFixture[str]
+) -> None:
+    recorded = parts("down")
+    first, last = (
+        next(number for number, (line, _) in enumerate(recorded) if words in line)
+        for words in ("get pv", "clusters delete")
+    )
+    unreachable = [*recorded[:first], (recorded[first][0], "! i/o timeout"), *recorded[last:]]
+    assert (tools.run(unreachable, "down", "--yes"), tools.left) == (0, [])
+    output = capsys.readouterr().out
+    assert output.index("GKE may delete their disks") < output.index("Will be deleted")
+
+
+def test_down_deletes_nothing_if_it_cannot_tell_whose_the_cluster_is(tools: Tools) -> None:
+    (listing, _), *rest = parts("down")
+    assert (tools.run([(listing, "! ERROR: denied"), *rest], "down", "--yes"), tools.left) == (1, rest)
+
+
+def test_up_creates_nothing_without_docker(tools: Tools, monkeypatch: pytest.MonkeyPatch) -> None:
+    def missing(*_: object) -> str:
+        raise StepFailed("Docker is not installed")
+
+    monkeypatch.setattr(cli.docker, "ensure_for_builds", missing)
+    assert (tools.run(parts("up"), "up"), tools.left) == (1, parts("up"))

@@ -24,7 +24,7 @@ WRONG: list[tuple[dict[str, Any], str]] = [
         "does not support persistent disks; use a type such as e2-standard-2",
     ),
     ({"machine_type": "c4a-standard-4"}, "which does not support persistent disks"),
-    ({"nodes_per_zone": 1}, "--nodes-per-zone is 1; with 2 zones use 2 to 100"),
+    ({"nodes_per_zone": 0}, "--nodes-per-zone is 0; with 3 zones use 1 to 100"),
     ({"own_kubectl": Path("/nowhere")}, "--kubectl is '/nowhere'; give the path of a kubectl"),
 ]
 
