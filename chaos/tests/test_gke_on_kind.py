@@ -2,8 +2,9 @@
 
     .venv/bin/python -m pytest -m full chaos/tests/test_gke_on_kind.py
 
-It takes about 10 min and needs the cluster to itself. It loads pgpool's image into the control plane node, which runs
-the clients here.
+Every experiment that GKE supports runs once, which takes a few minutes each; `-k node-cut` selects some. The test needs
+the cluster to itself. It loads pgpool's image into the control plane node, which runs the clients here, and fills
+the nodes until they have as little free CPU as GKE's.
 """
 
 from __future__ import annotations
@@ -14,8 +15,10 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -23,26 +26,100 @@ import yaml
 from chaos.targets.gke.tests.test_dry_run import OURS, listed
 from kube_flask.base.settings import Settings, cache_dir
 from kube_flask.chaos.events import FaultMark, Operation
-from kube_flask.chaos.experiment import Experiment, FaultStep, load
+from kube_flask.chaos.experiment import Experiment, ExperimentError, FaultStep, load, names
 from kube_flask.chaos.history import read
-from kube_flask.chaos.targets.gke.gke_target import LEASE_S
+from kube_flask.chaos.kube import COMPONENT
+from kube_flask.chaos.run import check
+from kube_flask.chaos.targets.gke.dry_run import DryRunCluster
+from kube_flask.chaos.targets.gke.gke_target import LEASE_S, GkeTarget
+from kube_flask.gke.tests import capacity
 from kube_flask.gke.tests.examples import ROOT, SETTINGS
 from kube_flask.gke.tests.recorded import ON
+from kube_flask.synth.settings.presets import PRESETS
+from kube_flask.synth.settings.quantity import cpu_cores
 
 SHARE = 0.25
 """The fraction of the clients to run, because servers and clients share two cores here."""
 RUN_S = 900
 LATE_S = 60
+BOOT_S = 20
+LONGEST_STEADY_S = 30
+BALLAST = "gke-capacity"
+"""The namespace of the pods that fill the nodes."""
 GCLOUD = """#!/bin/sh
 case "$*" in
 "container clusters list "*) echo '{clusters}' ;;
 "container clusters get-credentials "*) cp {kubeconfig} "$KUBECONFIG" ;;
 "compute instances list "*) echo '{instances}' ;;
+"compute instances reset "*) docker kill "$4" && {{ (sleep {boot_s}; docker start "$4") > /dev/null 2>&1 & }} ;;
 *) echo "ERROR: no answer to gcloud $*" >&2; exit 1 ;;
 esac
 """
 Environment = dict[str, str]
 pytestmark = pytest.mark.full
+
+
+def offered() -> list[str]:
+    """Return the experiments that the target accepts."""
+    cluster = DryRunCluster(SETTINGS, lambda line: None)
+    target, found = GkeTarget(SETTINGS, cluster, cluster), []
+    for name in names():
+        with suppress(ExperimentError):
+            check(target, load(name))
+            found.append(name)
+    return found
+
+
+def kubectl(kind: Settings, *arguments: str, stdin: str = "") -> str:
+    return subprocess.run(
+        [*kind.kubectl, *arguments], input=stdin, stdout=subprocess.PIPE, text=True, check=True
+    ).stdout
+
+
+def requested_m(pod: Any) -> int:
+    requests = (one["resources"].get("requests", {}).get("cpu") for one in pod["spec"]["containers"])
+    return round(1000 * sum(cpu_cores(cpu) for cpu in requests if cpu))
+
+
+def free_on_gke_m(pods: Sequence[Any]) -> int:
+    """Return the CPU that a GKE node has left beside these pods of ours, at the sizes of the preset `gke`.
+
+    A node with an instance also has a kube-dns pod. The clients' node has all of GKE's Deployments.
+    """
+    sizes = {
+        part: round(1000 * cpu_cores(PRESETS["gke"][part]["resources"]["cpu"]))
+        for part in ("postgres", "pgpool", "todo")
+    }
+    parts = [pod["metadata"]["labels"].get(COMPONENT) for pod in pods]
+    ours = sum(sizes.get(part) or requested_m(pod) for part, pod in zip(parts, pods, strict=True))
+    return capacity.FREE_M - ours - (capacity.KUBE_DNS_M if "postgres" in parts else capacity.DEPLOYMENTS_M)
+
+
+def fill_nodes(kind: Settings, image: str) -> None:
+    """Reserve each node's surplus CPU with a DaemonSet, whose pod a drain leaves alone."""
+    kubectl(kind, "delete", "namespace", BALLAST, "--ignore-not-found")
+    kubectl(kind, "create", "namespace", BALLAST)
+    running = "--all-namespaces", "--field-selector=status.phase=Running", "--output=json"
+    pods = json.loads(kubectl(kind, "get", "pods", *running))["items"]
+    for node in json.loads(kubectl(kind, "get", "nodes", "--output=json"))["items"]:
+        name = node["metadata"]["name"]
+        here = [pod for pod in pods if pod["spec"]["nodeName"] == name]
+        wanted = free_on_gke_m([pod for pod in here if pod["metadata"]["namespace"] == kind.namespace])
+        assert wanted >= capacity.CHAOS_SHELL_M, f"the pods of {name} would not fit on a GKE node"
+        free = round(1000 * cpu_cores(node["status"]["allocatable"]["cpu"])) - sum(map(requested_m, here))
+        container = {"name": "ballast", "image": image, "command": ["sleep", "infinity"]}
+        container["resources"] = {"requests": {"cpu": f"{max(free - wanted, 0)}m"}}
+        spec = {
+            "containers": [container],
+            "nodeSelector": {"kubernetes.io/hostname": name},
+            "tolerations": [{"operator": "Exists"}],
+            "terminationGracePeriodSeconds": 0,
+        }
+        template = {"metadata": {"labels": {"node": name}}, "spec": spec}
+        manifest = {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": name}}
+        manifest["spec"] = {"selector": {"matchLabels": {"node": name}}, "template": template}
+        kubectl(kind, f"--namespace={BALLAST}", "create", "--filename=-", stdin=json.dumps(manifest))
+        kubectl(kind, f"--namespace={BALLAST}", "rollout", "status", f"daemonset/{name}", "--timeout=120s")
 
 
 @pytest.fixture(scope="module")
@@ -61,7 +138,9 @@ def kind() -> Iterator[Settings]:
     # On GKE the clients' node has its own cores. Here it shares them with the servers, and a kernel with real-time
     # group scheduling refuses SCHED_RR in containers. Without more CPU weight, a failover makes the clients late.
     subprocess.run(["docker", "update", f"--cpu-shares={64 * 1024}", settings.nodes[0]], check=True)
+    fill_nodes(settings, image)
     yield settings
+    kubectl(settings, "delete", "namespace", BALLAST)
     subprocess.run(["docker", "update", "--cpu-shares=1024", settings.nodes[0]], check=True)
 
 
@@ -72,7 +151,9 @@ def cloud(kind: Settings, tmp_path: Path) -> Environment:
     kubeconfig = tmp_path / "kubeconfig"
     kubeconfig.write_text(kind.kubeconfig.read_text().replace(kind.context, SETTINGS.context))
     [(_, clusters)] = listed(**OURS)
-    script = GCLOUD.format(clusters=clusters, kubeconfig=kubeconfig, instances=json.dumps(instances))
+    script = GCLOUD.format(
+        clusters=clusters, kubeconfig=kubeconfig, instances=json.dumps(instances), boot_s=BOOT_S
+    )
     programs = tmp_path / "bin"
     programs.mkdir()
     for name in ("gcloud", "gke-gcloud-auth-plugin"):
@@ -93,15 +174,17 @@ def called(cloud: Environment, *arguments: str) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
-def experiment(folder: Path, name: str, fault: FaultStep) -> str:
-    """Write a variant of pod-lost with fewer clients, another fault, and bounds loose enough for a slow machine."""
-    made = load("pod-lost").slowed(SHARE).with_faults([fault], name)
-    variant = Experiment.model_dump(made, mode="json") | {
-        "bounds": {"write_gap": 60, "redundancy": 240},
+def experiment(folder: Path, original: Experiment) -> str:
+    """Write a variant with fewer clients, a short steady phase, and bounds loose enough for a slow machine."""
+    variant = Experiment.model_dump(original.slowed(SHARE), mode="json") | {
+        "name": f"gke-{original.name}",
+        "steady_s": min(original.steady_s, LONGEST_STEADY_S),
         "targets": {},
     }
-    (folder / f"{name}.yaml").write_text(yaml.safe_dump(variant))
-    return str(folder / f"{name}.yaml")
+    if original.faults:
+        variant["bounds"] |= {"write_gap": 60, "redundancy": 240}
+    (folder / "experiment.yaml").write_text(yaml.safe_dump(variant))
+    return str(folder / "experiment.yaml")
 
 
 def on_nodes(kind: Settings, script: str) -> str:
@@ -130,33 +213,29 @@ def wait_for(condition: Callable[[], bool], within_s: float) -> None:
         time.sleep(2)
 
 
-@pytest.mark.parametrize(
-    ("kind_of_fault", "on", "hold_s"), [("pod-lost", "primary", 0), ("link-cut", "primary<>candidate", 20)]
-)
+@pytest.mark.parametrize("name", offered())
 def test_experiment_passes_and_leaves_nothing_behind(
-    kind_of_fault: str, on: str, hold_s: float, cloud: Environment, kind: Settings, tmp_path: Path
+    name: str, cloud: Environment, kind: Settings, tmp_path: Path
 ) -> None:
-    name = f"gke-{kind_of_fault}"
-    before = set((ROOT / "build" / "chaos").rglob(f"{name}/*/*.jsonl"))
-    path = experiment(tmp_path, name, FaultStep(kind=kind_of_fault, on=on, hold_s=hold_s))
-    code, output = called(cloud, "run", path, "--yes")
+    histories = f"gke-{name}/*/*.jsonl"
+    before = set((ROOT / "build" / "chaos").rglob(histories))
+    code, output = called(cloud, "run", experiment(tmp_path, load(name)), "--yes")
     assert code == 0, output
-    (history,) = set((ROOT / "build" / "chaos").rglob(f"{name}/*/*.jsonl")) - before
+    (history,) = set((ROOT / "build" / "chaos").rglob(histories)) - before
     events = read(history)
-    injected, healed = (event.at for event in events if isinstance(event, FaultMark))
+    marks = [event.at for event in events if isinstance(event, FaultMark)]
     acknowledged = [e.completed for e in events if isinstance(e, Operation) and e.outcome == "ok"]
-    # Both clocks are the same here, so the writes must span the fault.
-    assert min(acknowledged) < injected
-    assert any(at > healed for at in acknowledged)
+    assert len(marks) == 2 * len(load(name).faults)
+    # Both clocks are the same here, so the writes must span the faults.
+    assert all(min(acknowledged) < at < max(acknowledged) for at in marks)
     assert (ours(kind), chains(kind)) == ("", "")
 
 
 def test_node_heals_itself_after_the_chaos_process_dies_and_heal_removes_the_rest(
     cloud: Environment, kind: Settings, tmp_path: Path
 ) -> None:
-    path = experiment(
-        tmp_path, "gke-orphaned", FaultStep(kind="link-cut", on="primary<>candidate", hold_s=110)
-    )
+    cut = FaultStep(kind="link-cut", on="primary<>candidate", hold_s=110)
+    path = experiment(tmp_path, load("pod-lost").with_faults([cut], "orphaned"))
     with subprocess.Popen(words("run", path, "--yes"), cwd=ROOT, env=cloud) as runner:
         wait_for(lambda: "KF-CHAOS" in chains(kind), RUN_S)
         broken = time.monotonic()
