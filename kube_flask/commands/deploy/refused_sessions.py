@@ -1,6 +1,7 @@
 """Finds the open sessions whose next login the new pods would refuse, so that `deploy` locks no client out."""
 
 import json
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -26,6 +27,7 @@ LISTED = 10
 DEMO, LOOPBACK = "todo", ("127.0.0.1", "::1")
 DIRECT = 0
 HA_JSON = r"--output=jsonpath={.data.ha\.json}"
+NO_SERVER = re.compile(r"on socket .* failed: No such file or directory")
 WATCH = """
 DO $$
 DECLARE seen jsonb := '[]';
@@ -111,6 +113,10 @@ def observe(pods: Sequence[Pod], watch_s: float = WATCH_S) -> Seen:
     seen = Seen()
     with ThreadPoolExecutor(len(pods) or 1) as threads:
         list(threads.map(watch, pods))
+    # While no PostgreSQL runs, as before a disaster recovery, there is no session to check.
+    errors = [seen.errors.get(pod.name, "") for pod in pods if not pod.is_pooler]
+    if errors and all(map(NO_SERVER.search, errors)):
+        seen.errors.clear()
     return seen
 
 

@@ -2,6 +2,7 @@
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -52,6 +53,14 @@ def test_what_cannot_be_seen_is_named_and_does_not_stop_deploy():
     assert is_sound(found)
     assert all(part in text for part in (PREFER, "role shop", "pgpool-a: exit code 1", "postgres-0: exit"))
     assert problems(Seen(seen.sessions, requires_tls=True), OWN, "require") == []
+
+
+@pytest.mark.full
+def test_an_installation_whose_instances_are_all_down_has_no_sessions_to_check(tmp_path):
+    down = pod_for(SimpleNamespace(port=5432, folder=tmp_path))
+    pooler, unknown = Pod("pgpool-a", ("false",), "pgpool"), Pod("postgres-1", ("false",))
+    assert observe([down, pooler]) == Seen()
+    assert set(observe([down, pooler, unknown]).errors) == {"postgres-0", "pgpool-a", "postgres-1"}
 
 
 def test_a_long_list_is_cut():
