@@ -74,8 +74,14 @@ def run(args: argparse.Namespace) -> int:
     kinds = "configmaps,statefulsets,persistentvolumeclaims"
     existing = existing_clone(clone.installation, clone.kubectl.get(kinds, f"--selector={PART_OF}")["items"])
     target = _resolve(source, args.at, args.timeout)
+    is_latest = target["at"] == "latest"
+    data = (
+        f"the latest data of {settings.namespace}"
+        if is_latest
+        else f"the data of {settings.namespace} as of {target['spoken']}"
+    )
     if existing and not args.yes:
-        _confirm(clone.installation, target["spoken"])
+        _confirm(clone.installation, data)
     # A refresh keeps the first recovery target in the settings, because changing it would restart the pods.
     first = existing or target
     derived = clone_settings(settings, args.to, first["lineage"], first["at"])
@@ -85,14 +91,14 @@ def run(args: argparse.Namespace) -> int:
         tempfile.TemporaryDirectory(prefix="kube-flask-clone-") as scratch,
         suggesting(choice.options_for(args, clone.installation)),
     ):
-        deploying = Deployment(args, tools, derived, clone.installation, Path(scratch, "dist")).steps()
+        deployment = Deployment(args, tools, derived, clone.installation, Path(scratch, "dist"))
         cloning = _Cloning(source.installation, clone.installation, settings, target, args.timeout)
-        steps = cloning.refresh_steps(deploying, _awaits_data(clone)) if existing else deploying
+        steps = cloning.refresh_steps(deployment, _awaits_data(clone)) if existing else deployment.steps()
         if not run_steps(
             [Step("secrets", "Secrets", cloning.copy_secrets), *steps], tools.logs / "clone", console
         ):
             return 1
-    done = f"{args.to} has the data of {settings.namespace}, as of {target['spoken']}"
+    done = f"{args.to} has {data}"
     console.print(
         typed(f"{done}\n{how_to_connect(derived, clone.installation)}"), markup=False, soft_wrap=True
     )
@@ -109,17 +115,17 @@ class _Cloning:
     target: dict[str, str]
     timeout_s: int
 
-    def refresh_steps(self, deploying: list[Step], awaits_data: bool) -> list[Step]:
+    def refresh_steps(self, deployment: Deployment, awaits_data: bool) -> list[Step]:
         """Return the steps for an existing clone.
 
         The settings come first, because the backups may need a newer image. But no rollout ends without data.
         """
         restore = Step("restore", "restore", self._restore)
         clean_up = Step("old-data", "old data", self._delete_old_data)
-        [wait] = [step for step in deploying if step.name == "wait"]
         if awaits_data:
-            return [restore, *deploying, clean_up]
-        return [*deploying, restore, replace(wait, title="restored data"), clean_up]
+            return [restore, *deployment.steps(), clean_up]
+        wait = Step("wait", "restored data", deployment.wait)
+        return [*deployment.steps(is_final=False), restore, wait, clean_up]
 
     def copy_secrets(self, shell: Shell) -> str:
         """Create the clone's namespace if it is missing, and copy the Secrets."""
@@ -188,10 +194,8 @@ def _awaits_data(clone: Invocation) -> bool:
     return bool(pods) and len(usable(pods)) == len(pods) and not any(map(is_ready, pods))
 
 
-def _confirm(clone: Installation, spoken: str) -> None:
-    note(
-        f"All data of the clone in {clone.namespace} will be replaced by that of {spoken}, and cannot be restored."
-    )
+def _confirm(clone: Installation, data: str) -> None:
+    note(f"All data of the clone in {clone.namespace} will be replaced by {data}, and cannot be restored.")
     print(f"Type {clone.namespace} to continue: ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip() != clone.namespace:
         raise StepFailed("nothing was done", "type the namespace, or add --yes")

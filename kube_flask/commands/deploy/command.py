@@ -6,6 +6,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from rich.console import Console
@@ -126,8 +127,8 @@ class Deployment:
     unused: pruning.Plan = field(default_factory=pruning.Plan)
     node_architectures: set[str] = field(default_factory=set)
 
-    def steps(self) -> list[Step]:
-        """Return the steps. A dry run ends with the preview."""
+    def steps(self, *, is_final: bool = True) -> list[Step]:
+        """Return the steps. A dry run ends with the preview. is_final: no later step replaces the data."""
         reading = [
             Step("synth", "manifests", self._synth),
             Step("check", "cluster", self._check),
@@ -136,7 +137,7 @@ class Deployment:
         ]
         writing = [
             Step("apply", "kubectl apply", self._apply),
-            Step("wait", "rollout", self._wait),
+            Step("wait", "rollout", partial(self.wait, is_final=is_final)),
             Step("prune", "unused objects", self._prune),
         ]
         return reading if self.args.dry_run else [*reading, *writing]
@@ -210,8 +211,11 @@ class Deployment:
         with self._kubectl(shell, "some objects were not applied") as kubectl:
             return f"{len(objects.send(kubectl, self.wanted, 'apply', '--server-side'))} objects"
 
-    def _wait(self, shell: Shell) -> str:
-        return readiness.wait(shell, self.installation, self.platform, self.wanted, self.args.timeout)
+    def wait(self, shell: Shell, *, is_final: bool = True) -> str:
+        """Wait until the applied installation is ready. Raises StepFailed."""
+        return readiness.wait(
+            shell, self.installation, self.platform, self.wanted, self.args.timeout, is_final=is_final
+        )
 
     def _prune(self, shell: Shell) -> str:
         with self._kubectl(shell, "some unused objects were not deleted") as kubectl:

@@ -37,11 +37,17 @@ CORRECT = "the manifests are applied; correct that, and run the same command aga
 
 
 def wait(
-    shell: Shell, installation: Installation, settings: Settings, wanted: Sequence[Object], timeout_s: float
+    shell: Shell,
+    installation: Installation,
+    settings: Settings,
+    wanted: Sequence[Object],
+    timeout_s: float,
+    *,
+    is_final: bool = True,
 ) -> str:
     """Wait until the workloads and Jobs among `wanted` are done, clients can log in, and backups have begun.
 
-    Then print the status's warnings. Raises StepFailed.
+    Then, if this wait `is_final`, print what was restored and the status's warnings. Raises StepFailed.
     """
     rollout, deadline = _Rollout(shell, installation, settings, wanted), time.monotonic() + timeout_s
     try:
@@ -57,6 +63,8 @@ def wait(
         return "the standby site follows the active one"
     if not rollout.may_exec:
         return "the pods are ready; the database was not checked, for lack of permission to run `ha status`"
+    if not is_final:
+        return "the pods have the settings"
     report = rollout.report
     if settings.backup.is_written:
         report = _await_first_backup(shell, installation, report, deadline - time.monotonic())

@@ -120,7 +120,7 @@ def deploy(tmp_path, monkeypatch):
 
     monkeypatch.setattr(Kubectl, "run", kubectl)
 
-    def wait(ha_status, *, ready_at=0, volume_at=0, kind="volume", timeout_s=900):
+    def wait(ha_status, *, ready_at=0, volume_at=0, kind="volume", timeout_s=900, **options):
         def workload(name, at):
             counts = {"replicas": 1, "updatedReplicas": 1, "readyReplicas": int(run.now >= at)}
             metadata = {"name": name, "namespace": "shop", "generation": 0}
@@ -137,7 +137,9 @@ def deploy(tmp_path, monkeypatch):
         monkeypatch.setattr(status, "ha_status", ask)
         shell = Shell(tmp_path / "log", run.shown.append, run.shown.append)
         installation = Installation(("kubectl",), "shop", "a cluster", "shop")
-        return readiness.wait(shell, installation, Settings(backup=Backup(kind=kind)), [], timeout_s)
+        return readiness.wait(
+            shell, installation, Settings(backup=Backup(kind=kind)), [], timeout_s, **options
+        )
 
     run.wait = wait
     return run
@@ -277,6 +279,11 @@ def test_every_warning_is_printed_and_clients_problems_are_not_awaited(deploy):
     result = deploy.wait(lambda _: setting_up(b"earlier", workload=["full"], warnings=["a", "b"]))
     assert result == "the rollout is done, but clients are not served"
     assert deploy.shown == ["warning: full", "warning: a", "warning: b"]
+
+
+def test_nothing_is_reported_of_data_that_a_refresh_is_about_to_replace(deploy):
+    assert deploy.wait(lambda _: setting_up(b"{}", warnings=["a"]), is_final=False) != READY
+    assert deploy.shown == []
 
 
 def test_a_standby_that_lags_neither_delays_deploy_nor_skips_its_checks(deploy):
