@@ -144,6 +144,11 @@ def current(histories: Sequence[History], installation: str) -> str:
         last = [one for one in last if one in own or any(_is_rival(one, mine) for mine in own)]
     if not last:
         raise NoCurrentLineage("the backup repository has no backup; check backup.bucket and backup.path")
+    if len(last) > 1 and all(one.stanza.why for one in last):
+        raise NoCurrentLineage(
+            f"the backups of {', '.join(one.lineage for one in last)} cannot be read, perhaps because they have "
+            "another passphrase; put the one that they were written with into the backup Secret"
+        )
     if len(last) > 1:
         raise NoCurrentLineage(
             f"several lineages could be the current one: {'; '.join(map(str, last))}. "

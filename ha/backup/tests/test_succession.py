@@ -72,6 +72,13 @@ def test_in_doubt_the_candidates_are_listed(histories):
     assert all(one.lineage in str(refusal.value) for one in histories)
 
 
+def test_if_no_lineage_can_be_read_the_passphrase_is_suspected_and_no_choice_is_offered():
+    unreadable = [history(day, day + 1, of="", why="crypto") for day in (0, 10)]
+    with pytest.raises(NoCurrentLineage, match="another passphrase") as refusal:
+        current(unreadable, PROD)
+    assert "--lineage" not in str(refusal.value)
+
+
 def test_an_empty_repository_has_no_current_lineage():
     with pytest.raises(NoCurrentLineage, match="has no backup"):
         current([], PROD)
