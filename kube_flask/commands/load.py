@@ -19,6 +19,7 @@ from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.base.steps import duration
 from kube_flask.installation import choice
 from kube_flask.installation.command_line import note
+from kube_flask.installation.containers import DRAINING_STDIN
 from kube_flask.installation.instances import current_primary, no_primary, probe_all
 from kube_flask.installation.plain_text import printable
 from kube_flask.installation.pod_program import PodProgram
@@ -91,7 +92,8 @@ def load(pod: Pod, shell: Shell, database: str, dump: IO[bytes]) -> str:
 
     state = NOTHING
     try:
-        with closing(PodProgram(pod.command(*step("load")), shell, LOAD_S, progress.show)) as program:
+        command = pod.command(*DRAINING_STDIN, *step("load"))
+        with closing(PodProgram(command, shell, LOAD_S, progress.show)) as program:
             _send(dump, program.stdin, progress)
             if not (prepared := program.stdout.readline()):
                 program.result()

@@ -12,6 +12,7 @@ from typing import IO
 from kube_flask.base.shell import StepFailed
 from kube_flask.base.waiting import attempts
 from kube_flask.installation.command_line import note
+from kube_flask.installation.containers import DRAINING_STDIN
 from kube_flask.installation.pods import Pod
 
 __all__ = ["run"]
@@ -33,7 +34,7 @@ def run(pod: Pod, program: Sequence[str]) -> int:
         if signal.getsignal(number) == signal.SIG_DFL:
             signal.signal(number, signal.default_int_handler)
     # In its own session kubectl survives Ctrl-C, and its exit then shows that the program has ended.
-    command = pod.command("env", marker, *program)
+    command = pod.command(*DRAINING_STDIN, "env", marker, *program)
     with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, start_new_session=True) as kubectl:
         assert kubectl.stdin
         try:

@@ -22,6 +22,7 @@ from kube_flask.base.signals import interrupted_by_signals, signals_deferred, si
 from kube_flask.base.steps import duration
 from kube_flask.base.waiting import attempts
 from kube_flask.installation.command_line import Invocation
+from kube_flask.installation.containers import DRAINING_STDIN
 from kube_flask.installation.ha_command import running_pods
 from kube_flask.installation.plain_text import printable
 from kube_flask.installation.pod_program import PodProgram
@@ -205,9 +206,9 @@ class PartialRestore:
     ) -> PodProgram:
         # A low priority, so that the step does not take CPU from the agent in the same container.
         program = "nice", "-n10", PYTHON, "-m", HELPER, step, json.dumps(self._request)
-        stdin = ["--stdin"] if step == "load" else []
+        stdin, draining = (["--stdin"], DRAINING_STDIN) if step == "load" else ([], ())
         kubectl = self._installation.kubectl(self._shell, log_output=False)
-        command = kubectl.command("exec", *stdin, pod, f"--container={container}", "--", *program)
+        command = kubectl.command("exec", *stdin, pod, f"--container={container}", "--", *draining, *program)
         # An interrupt between the fork and the append would leave a process that the cleanup does not know.
         with signals_deferred():
             started = PodProgram(command, self._shell, timeout_s or self._lifetime_s)
