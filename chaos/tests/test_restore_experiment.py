@@ -127,7 +127,7 @@ def test_recovery_target_is_marked_on_the_primary_and_restored_elsewhere(
         assert second.rows("here", "chaos-") == {"chaos-1", "chaos-2"}
     assert "delete namespace kube-flask-again" in shell.typed[-1]
     assert "hidden" not in (tmp_path / "log").read_text()
-    [made] = [line for line in shell.typed if " synth " in line]
+    [made] = [line for line in shell.typed if " kube_flask.synth " in line]
     sets = [word for word in made.split() if "=" in word and not word.startswith("JSII")]
     synthesised_settings = synthesised("kind", sets=sets)
     assert (

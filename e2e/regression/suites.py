@@ -151,6 +151,11 @@ def runner(enter: Sequence[str], major: int, archive: bytes, password: str) -> I
     """Unpack the suites and create their roles. Both are removed on exit."""
     found = Runner(enter, major, archive, password)
     found.shell(f"rm -rf {FOLDER}; mkdir {FOLDER}; tar -x -C {FOLDER}", archive)
+    # These statements work only for the bootstrap superuser, which cannot log in over the network. So they name it.
+    found.shell(
+        r"sed -i -E '/regress_priv_role (TO|FROM)/s/GRANTED BY CURRENT_(ROLE|USER)/GRANTED BY postgres/' "
+        f"{FOLDER}/regress/sql/privileges.sql {FOLDER}/regress/expected/privileges.out"
+    )
     try:
         found.sql(ROLES.format(password.replace("'", "''")))
         yield found
