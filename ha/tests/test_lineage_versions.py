@@ -34,7 +34,10 @@ def test_the_release_reads_a_record_with_a_lineage(trees: Mapping[str, Path], tm
 
 
 def test_the_release_starts_with_settings_for_backups(trees: Mapping[str, Path], tmp_path: Path) -> None:
-    raw = {**RAW, "backup": asdict(backup_settings("volume", host="backup", lineage=LINEAGE))}
+    backup = asdict(backup_settings("volume", host="backup", lineage=LINEAGE))
+    # Synth writes this key only for a clone, which the release cannot run.
+    del backup["read_only"]
+    raw = {**RAW, "backup": backup}
     (tmp_path / "ha.json").write_text(json.dumps(raw))
     assert run_formats(trees, "release", "settings", tmp_path) == run_formats(
         trees, "today", "settings", tmp_path

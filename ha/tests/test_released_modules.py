@@ -11,7 +11,9 @@ from e2e.support.release import COMMIT
 ROOT = Path(__file__).parents[2]
 RUN_IN_PODS = {
     "ha.commands.clone",
+    "ha.commands.load",
     "ha.commands.partial_restore",
+    "ha.commands.psql_as_role",
     "ha.commands.refused_pods",
     "ha.commands.rotation",
     "ha.commands.secret_job.create_secret",

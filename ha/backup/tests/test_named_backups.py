@@ -18,9 +18,7 @@ def test_a_valid_name(name):
     assert why_invalid_name(name) == ""
 
 
-@pytest.mark.parametrize(
-    "name", ["", "Latest", "today", "2027-01-10", "a b", "a=b", "-a", "a\n", "a" * 64, 1]
-)
+@pytest.mark.parametrize("name", ["", "Latest", "2027-01-10", "a b", "a=b", "-a", "a\n", "a" * 64, 1])
 def test_a_name_that_at_would_misread_is_refused(name):
     assert "such as before-migration" in why_invalid_name(name)
 

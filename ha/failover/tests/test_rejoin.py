@@ -325,7 +325,7 @@ def test_data_that_diverged_by_ha_unlock_is_set_aside_instead_of_rewound(copying
 
 def test_data_without_a_known_copy_is_not_deleted_for_space(copying: Copying) -> None:
     copying.free_mb = 100
-    with pytest.raises(NotEnoughSpace, match="ha restore --done"):
+    with pytest.raises(NotEnoughSpace, match="kube-flask restore --done"):
         copying.instance.resync.run(plan_after_unlock(copying))
     assert (copying.volume.before / "PG_VERSION").read_text() == "old"
     assert copying.instance.resync.awaits_deletion
