@@ -55,10 +55,9 @@ def test_the_other_volumes_follow_the_size_that_an_interrupted_run_gave_the_voti
 def test_volumes_are_deleted_only_after_a_confirmation(tmp_path, monkeypatch, claims, typed, yes, moves):
     runs = []
     monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
-    monkeypatch.setattr(command, "find", lambda *_: Installation((), "db", "shop"))
     monkeypatch.setattr(command, "run_steps", lambda *given: runs.append(given))
     monkeypatch.setattr(Move, "check", lambda _: None)
     monkeypatch.setattr(Move, "old_claims", lambda _: claims)
     with nullcontext() if moves else pytest.raises(StepFailed, match="nothing was deleted"):
-        command.run(SimpleNamespace(logs=tmp_path), Console(), "fast", None, yes=yes)
+        command.run(Installation((), "db", "shop"), "fast", None, Console(), tmp_path, yes=yes)
     assert bool(runs) is moves
