@@ -189,6 +189,8 @@ LEFT_OUT = {
         "kube-flask … --on gke…",
         "kube-flask deploy --context gke_…",
         "make gke …",
+        "kubectl describe nodes",
+        "kubectl get pods --namespace kube-flask --output wide",
     ),
     "It needs a registry, a package index or the repository's public address.": (
         "git clone …",

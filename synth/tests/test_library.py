@@ -195,7 +195,7 @@ def test_a_cluster_alone_uses_the_users_namespace_object_and_has_no_demo_applica
 
 
 def test_an_object_too_large_for_client_side_apply_gives_synths_warning(cdk8s, capsys):
-    settings = {"cluster_scoped": False, "databases": {f"tenant_{number}": {} for number in range(100)}}
+    settings = {"cluster_scoped": False, "databases": {f"tenant_{number}": {} for number in range(900)}}
     kube_flask.PostgresCluster(cdk8s.Testing.chart(), "database", settings)
     assert capsys.readouterr().err.count("add --server-side") == 1
 

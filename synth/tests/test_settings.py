@@ -161,16 +161,22 @@ def test_cpu(text: str, value: float) -> None:
     assert cpu_cores(text) == value
 
 
-@pytest.mark.parametrize("text", ["", "0", "1GB", "-1Gi", "1 Gi", "Gi", "1.5.Gi"])
+@pytest.mark.parametrize("text", ["", "1GB", "-1Gi", "1 Gi", "Gi", "1.5.Gi"])
 def test_invalid_memory_quantities_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="not a valid quantity"):
         memory_bytes(text)
 
 
-@pytest.mark.parametrize("text", ["", "0", "0m", "0.0", "2 cores", "1,5"])
+@pytest.mark.parametrize("text", ["", "2 cores", "1,5"])
 def test_invalid_cpu_quantities_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="not a valid quantity"):
         cpu_cores(text)
+
+
+@pytest.mark.parametrize("setting", ["cpu=0", "cpu=0m", "memory=0", "memory_limit=0Gi"])
+def test_a_resource_of_zero_is_rejected(setting: str) -> None:
+    with pytest.raises(UsageError, match=f"postgres.resources.{setting.partition('=')[0]}"):
+        load(None, sets=[f"postgres.resources.{setting}"])
 
 
 def test_the_settings_page_is_current() -> None:

@@ -114,7 +114,7 @@ def test_images_come_from_the_registry(platform: Platform) -> None:
     images = platform.settings.images
     for pod in platform.pods:
         of_servers = dict.fromkeys(("postgres", "backup", "certificates"), "postgres")
-        name = {"pgpool": "pgpool", **of_servers}.get(pod.name, "todo")
+        name = {"pgpool": "pgpool", "create-secret": "pgpool", **of_servers}.get(pod.name, "todo")
         assert pod.container["image"] == f"{images.registry}/{name}:{getattr(images.tag, name)}"
         expected = [{"name": images.pull_secret}] if images.pull_secret else None
         assert pod.spec.get("imagePullSecrets") == expected
@@ -262,7 +262,7 @@ def test_cluster_scoped_objects_can_be_omitted(tmp_path: Path, release: Platform
 
 
 def test_a_job_that_did_not_change_keeps_its_name(variant: Variant) -> None:
-    texts = "".join(synthesized(DEMO, "todo.replicas=5", "images.tag.pgpool=x").files.values())
+    texts = "".join(synthesized(DEMO, "todo.replicas=5", "pgpool.replicas=3").files.values())
     assert all(job["metadata"]["name"] in texts for job in variant("demo").of_kind("Job"))
 
 

@@ -103,7 +103,8 @@ def test_no_source_file_but_the_table_names_a_major_version():
         for folder in ("synth", "kube_flask")
         for pattern in ("*.py", "*.sh", "*.j2", "*Dockerfile")
         for path in (ROOT / folder).rglob(pattern)
-        if "tests" not in path.relative_to(ROOT).parts and path != ROOT / "synth/settings/versions.py"
+        if not {"tests", "conftest.py"} & set(path.relative_to(ROOT).parts)
+        and path != ROOT / "synth/settings/versions.py"
     ]
     found = [
         (str(path.relative_to(ROOT)), line)
