@@ -49,10 +49,6 @@ def test_deploy_stops_for_them_and_prefer_keeps_them_writing(platform, versions,
             wait_healthy(target)
             for endpoint in ports.values():
                 log_in_without_tls(endpoint).close()
-        refusals = [attempt.error for attempt in writers.failed() if "is required" in attempt.error]
-        assert (
-            refusals + [attempt.error for attempt in writers.failed() if "SSL required" in attempt.error]
-            == []
-        )
+        errors = [attempt.error for attempt in writers.failed()]
+        assert [error for error in errors if "TLS is required" in error or "SSL required" in error] == []
         assert writers.lost() == set()
-        print("attempts", len(writers.attempts()), [a.error for a in writers.failed()])

@@ -16,6 +16,12 @@ from pathlib import Path
 __all__ = ["ISOLATION", "REGRESSION", "Outcome", "Runner", "Suite", "runner"]
 
 FOLDER = "/var/lib/postgresql/suites"
+AS_ANOTHER_SUPERUSER = rf"""
+cd {FOLDER}/regress
+sed -i -E '/priv_role (TO|FROM)/s/BY CURRENT_(ROLE|USER)/BY postgres/' sql/privileges.sql expected/privileges.out
+sed -i '/OWNED BY pg_class.relname/{{n;s/be in same schema/have same owner/}}' expected/sequence.out
+"""
+"""Adapts four statements that assume the bootstrap superuser, which cannot log in over the network."""
 PROGRAMS = "/usr/lib/postgresql/{major}/lib/pgxs/src/test"
 LAUNCHER = """#!/bin/sh
 grep -qxF "${PGAPPNAME#*/}" pooled || exec "$@"
@@ -151,11 +157,7 @@ def runner(enter: Sequence[str], major: int, archive: bytes, password: str) -> I
     """Unpack the suites and create their roles. Both are removed on exit."""
     found = Runner(enter, major, archive, password)
     found.shell(f"rm -rf {FOLDER}; mkdir {FOLDER}; tar -x -C {FOLDER}", archive)
-    # These statements work only for the bootstrap superuser, which cannot log in over the network. So they name it.
-    found.shell(
-        r"sed -i -E '/regress_priv_role (TO|FROM)/s/GRANTED BY CURRENT_(ROLE|USER)/GRANTED BY postgres/' "
-        f"{FOLDER}/regress/sql/privileges.sql {FOLDER}/regress/expected/privileges.out"
-    )
+    found.shell(AS_ANOTHER_SUPERUSER)
     try:
         found.sql(ROLES.format(password.replace("'", "''")))
         yield found
