@@ -62,6 +62,11 @@ class Query(NamedTuple):
         """Return an instance's name, or a pooler pod's address and port."""
         return f"{self.address}:{self.agent.port}" if self.address else self.agent.name
 
+    @property
+    def certificate_name(self) -> str:
+        """Return the name to verify. The certificate lacks the host that lists the pooler pods, so it is their name."""
+        return self.agent.name if self.address else self.agent.host
+
 
 @dataclass(frozen=True)
 class Answer:
@@ -215,7 +220,7 @@ def _get(query: Query, address: str, token: str, tls: Tls) -> dict[str, Any] | N
     """Return the agent's JSON object, or None for an error, a timeout or an invalid answer."""
     with closing(HTTPConnection(address, query.agent.port, timeout=query.route.timeout_s)) as connection:
         try:
-            tls.connect(connection, query.agent.host)
+            tls.connect(connection, query.certificate_name)
             connection.request("GET", query.route.path, headers={"Authorization": token})
             response = connection.getresponse()
             body = json.loads(response.read(MAX_BYTES)) if response.status == HTTPStatus.OK else None

@@ -204,7 +204,7 @@ def _token_file(environ: Mapping[str, str]) -> str:
 def _agents(environ: Mapping[str, str], name: str) -> tuple[Agent, ...]:
     agents = []
     for one in filter(None, environ.get(name, "").split(",")):
-        match = re.fullmatch(r"([a-z0-9][-a-z0-9]*)=([^\s=]+):([0-9]{1,5})", one)
+        match = re.fullmatch(r"([a-z0-9][-a-z0-9.]*)=([^\s=]+):([0-9]{1,5})", one)
         if match is None or not 0 < int(match[3]) < 65_536:
             raise SettingsError(
                 f"{name} must be a list like postgres-0=HOST:8008,postgres-1=HOST:8008, not {one!r}."

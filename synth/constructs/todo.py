@@ -144,7 +144,7 @@ def _cluster_page(settings: Settings) -> dict[str, str]:
     )
     return {
         "TODO_CLUSTER_MEMBERS": ",".join(members),
-        "TODO_CLUSTER_POOLS": f"pgpool={settings.host('pgpool-peers')}:{AGENT_PORT}",
+        "TODO_CLUSTER_POOLS": f"{settings.host('pgpool')}={settings.host('pgpool-peers')}:{AGENT_PORT}",
         "TODO_CLUSTER_TOKEN_FILE": f"{SECRETS_DIR}/{READ_TOKEN}",
     }
 
