@@ -48,8 +48,9 @@ def test_a_storage_class_without_expansion_is_reported_and_nothing_changes(
     with grow(settings, "1000Gi") as running:
         output, _ = running.communicate(timeout=GROWN_S)
     assert running.returncode == 1
-    assert "does not expand volumes" in output
-    assert len(output.splitlines()) == 1
+    where, error = output.splitlines()
+    assert where.startswith(f"grow: namespace {settings.namespace} ")
+    assert "does not expand volumes" in error
     assert (claims(kubectl), kubectl.get("statefulset", "postgres")["metadata"]["uid"]) == before
 
 

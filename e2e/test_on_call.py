@@ -49,7 +49,7 @@ def test_psql_is_interactive_on_a_named_instance_and_leaves_no_history(
 ) -> None:
     standby = next(name for name in target.facts().members if name != primary(target).name)
     with on_call.terminal("psql", "--instance", standby) as terminal:
-        terminal.wait_for(rf"(?s){standby} \(standby\) in namespace.*postgres=# ")
+        terminal.wait_for(rf"(?s)psql: namespace .*{standby} \(standby\).*postgres=# ")
         terminal.press(f"{WHERE}, current_setting('client_encoding');\n")
         terminal.wait_for(rf"{standby} +\| postgres +\| postgres +\| UTF8")
         terminal.press("\\q\n")
