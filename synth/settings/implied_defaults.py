@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kube_flask.synth.settings import Settings
-from kube_flask.synth.settings.quantity import MEMORY, memory_bytes, memory_mb
+from kube_flask.synth.settings.quantity import QUANTITY, memory_bytes, memory_mb
 from kube_flask.synth.settings.sources import OTHER_NAMESPACE, PRESET, PROFILE, SourcedValue
 from kube_flask.synth.settings.timing import PROFILES
 
@@ -105,7 +105,7 @@ def _raise_memory_limits(given: Mapping[str, SourcedValue]) -> dict[str, Sourced
         memory, limit = (given.get(f"{part}.resources.{one}") for one in ("memory", "memory_limit"))
         if memory and (limit is None or limit.source.startswith(PRESET)):
             default_limit = limit.value if limit else getattr(Settings(), part).resources.memory_limit
-            if MEMORY.fullmatch(str(memory.value)):
+            if QUANTITY.fullmatch(str(memory.value)):
                 raised = max(str(memory.value), default_limit, key=memory_bytes)
                 found[f"{part}.resources.memory_limit"] = SourcedValue(raised, memory.source)
     return found

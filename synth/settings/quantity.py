@@ -18,7 +18,6 @@ GRAMMAR = re.compile(
 """Kubernetes' grammar for quantities that are not negative: 512Mi, 1.5Gi, 250m, .5 or 129e6."""
 QUANTITY = re.compile(rf"(?=\+?[0.]*[1-9]){GRAMMAR.pattern}")
 """A quantity above zero, as the settings require."""
-MEMORY = QUANTITY
 
 
 @lru_cache

@@ -8,7 +8,7 @@ from kube_flask.commands.import_.draft import Draft
 from kube_flask.commands.import_.values import at, merged, nested, text
 from kube_flask.synth.settings import Pgpool, Settings, derive
 from kube_flask.synth.settings.load import first_error, from_mapping
-from kube_flask.synth.settings.quantity import MEMORY, memory_mb
+from kube_flask.synth.settings.quantity import QUANTITY, memory_mb
 from kube_flask.synth.settings.sources import InvalidSetting
 
 __all__ = ["fit", "leave_out"]
@@ -51,7 +51,7 @@ def _connections(draft: Draft) -> None:
     nodes, pools = draft.value("postgres.nodes", 3), draft.value("pgpool.replicas", Pgpool.replicas)
     given, is_set = draft.entries.get(MAX_CONNECTIONS), bool(at(draft.release.values, key))
     limit = text(draft.value(LIMITS["postgres"]))
-    is_tight = MEMORY.fullmatch(limit) and memory_mb(limit) < Settings().postgres_memory_mb
+    is_tight = QUANTITY.fullmatch(limit) and memory_mb(limit) < Settings().postgres_memory_mb
     if not children or not (given or is_set or is_tight):
         return
     gap = Settings().timing.gap_bound_s
@@ -71,7 +71,7 @@ def _shared_buffers(draft: Draft) -> None:
     name = "postgres.resources.memory"
     memory = text(draft.value(name))
     if (
-        MEMORY.fullmatch(memory)
+        QUANTITY.fullmatch(memory)
         and memory_mb(memory) < SMALL_MB
         and not draft.value("postgres.shared_buffers_mb")
     ):
@@ -88,7 +88,7 @@ def _memory_limits(draft: Draft, settings: Settings) -> None:
     for part, name in LIMITS.items():
         given = draft.entries.get(name)
         limit = given.value if given else getattr(Settings(), part).resources.memory_limit
-        if given and not MEMORY.fullmatch(limit):
+        if given and not QUANTITY.fullmatch(limit):
             draft.refuse(name, f"{name} is not a quantity such as 512Mi")
             given, limit = None, getattr(Settings(), part).resources.memory_limit
         need = max(needs[part], memory_mb(getattr(settings, part).resources.memory))

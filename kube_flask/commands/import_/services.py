@@ -11,7 +11,7 @@ from kube_flask.commands.import_.pods import metadata
 from kube_flask.commands.import_.values import at, is_on, mapping, text
 from kube_flask.synth.settings import Settings
 from kube_flask.synth.settings.postgres import MIN_STORAGE
-from kube_flask.synth.settings.quantity import MEMORY, memory_bytes
+from kube_flask.synth.settings.quantity import QUANTITY, memory_bytes
 from kube_flask.synth.settings.value_types import DNS_LABEL
 
 __all__ = ["translate_services"]
@@ -62,7 +62,7 @@ def _storage(draft: Draft) -> None:
 
 def _size(draft: Draft, source: str, setting: str, why: str = "") -> None:
     key, size = draft.take(source)
-    if MEMORY.fullmatch(text(size)) and memory_bytes(text(size)) < memory_bytes(MIN_STORAGE):
+    if QUANTITY.fullmatch(text(size)) and memory_bytes(text(size)) < memory_bytes(MIN_STORAGE):
         size, why = MIN_STORAGE, "the minimum"
     draft.set(setting, text(size), key, why=why)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kube_flask.commands.import_.draft import Draft
 from kube_flask.commands.import_.parameters import parameters_of
 from kube_flask.commands.import_.release import Release
-from kube_flask.synth.settings.quantity import MEMORY, memory_mb
+from kube_flask.synth.settings.quantity import QUANTITY, memory_mb
 
 __all__ = ["OLDEST_ONLINE", "ONLINE", "PAUSE", "explanation", "recommended"]
 
@@ -33,7 +33,7 @@ def recommended(release: Release) -> tuple[str, str]:
     if _accepts_any_standby(release):
         return PAUSE, "the online way refuses a source with * in synchronous_standby_names"
     size = release.text("persistence.size")
-    if release.text("persistence.existingClaim") or not MEMORY.fullmatch(size):
+    if release.text("persistence.existingClaim") or not QUANTITY.fullmatch(size):
         return PAUSE, "it is the safer way, and the values do not give the size of the data"
     if memory_mb(size) <= SMALL_GI * 1024:
         return PAUSE, f"it is the safer way, and the volumes have only {size}"

@@ -12,7 +12,7 @@ from kube_flask.synth.settings import Settings, derive
 from kube_flask.synth.settings.patch_rules import RUN_POSTGRESQL, UID
 from kube_flask.synth.settings.patches import ALL, entries, pod_patch, value_at
 from kube_flask.synth.settings.prune_protection import harmful, is_copy
-from kube_flask.synth.settings.quantity import MEMORY, memory_mb
+from kube_flask.synth.settings.quantity import QUANTITY, memory_mb
 
 __all__ = ["patch_notes"]
 
@@ -97,5 +97,5 @@ def _container(container: Mapping[str, Any]) -> Iterator[str]:
 def _restore_test(settings: Settings, container: Mapping[str, Any]) -> Iterator[str]:
     limit = str(value_at(container, "resources", "limits", "memory"))
     need = derive.postgres_memory_mb(settings.postgres.shared_buffers_mb, 0)
-    if container["name"] == "restore-test" and MEMORY.fullmatch(limit) and memory_mb(limit) < need:
+    if container["name"] == "restore-test" and QUANTITY.fullmatch(limit) and memory_mb(limit) < need:
         yield f"restores may run out of memory at {limit}; postgres.shared_buffers_mb needs {need}Mi"
