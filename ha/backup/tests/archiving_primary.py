@@ -75,6 +75,9 @@ def names(*segments: tuple[int, int]) -> list[str]:
 class Primary:
     """One instance with WAL up to segment 5 on timeline 2, which began within segment 3."""
 
+    uploads_in_parallel = False
+    """Parallel uploads end in any order, so only the tests of that feature have them."""
+
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         settings = replace(world.instance.settings, backup=backup_settings("volume"))
         self.voter, self.answers = world.instance.voter, dict[str, NodeStatus | None]()
@@ -120,6 +123,8 @@ class Primary:
         )
         self.archiving._poll = lambda: self.look
         self.archiving._lineages._record_in_database = self.note
+        if not self.uploads_in_parallel:
+            self.archiving._window = lambda: 1
 
     def note(self, lineage: str, doubt: str) -> None:
         self.known[lineage] = self.installation.now.id, doubt

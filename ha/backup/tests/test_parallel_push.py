@@ -22,6 +22,8 @@ STANDBYS = {
 class Loaded(Primary):
     """A primary that has archived segment 5 and has written up to segment 40. `during` runs inside each upload."""
 
+    uploads_in_parallel = True
+
     def __init__(self, world, monkeypatch):
         super().__init__(world, monkeypatch)
         self.answers = dict(STANDBYS)
