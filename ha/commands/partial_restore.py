@@ -30,7 +30,8 @@ from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import parse_point
 from ha.backup.report import backup_status
 from ha.backup.restore.recovered_server import Connect
-from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring
+from ha.backup.restore.requested_target import RecoveryTarget
+from ha.backup.restore.restore_from_backup import Restoring
 from ha.backup.restore.scratch_copy import unblock
 from ha.backup.wal_archiving.catch_up import catch_up
 from ha.base.environment import drop_login_variables

@@ -18,8 +18,10 @@ import psycopg2
 
 from ha.backup.pgbackrest import SESSION, failed
 from ha.backup.report import backup_status
+from ha.backup.restore.failures import Unreachable
 from ha.backup.restore.recovered_server import Connect
-from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable
+from ha.backup.restore.requested_target import RecoveryTarget
+from ha.backup.restore.restore_from_backup import Restoring
 from ha.backup.restore.scratch_copy import unblock
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings

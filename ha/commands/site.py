@@ -128,7 +128,6 @@ def _inspect(settings: Settings, name: str) -> dict[str, Any]:
         answer = call(
             "POST", settings, settings.member(name).host, "site", INSPECT_S, order={"do": "inspect"}
         )
-        # An agent of an older release does not know this order.
         return dict(answer.json()) if answer.ok else {}
     except (RequestError, ValueError) as error:
         return {"unfit": f"it did not respond ({type(error).__name__})"}

@@ -16,7 +16,7 @@ import psycopg2
 
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.restore.clone_from_backup import copy_backup
-from ha.backup.restore.restore_from_backup import Unreachable
+from ha.backup.restore.failures import Unreachable
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings, SettingsError
 from ha.corruption.verify_copy import CorruptCopy, invalid_files

@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ha.backup.restore.restore_from_backup import RecoveryTarget
+from ha.backup.restore.requested_target import RecoveryTarget
 from ha.quorum.record import NEVER, Epoch
 from ha.site.decide import SiteAction
 from ha.upgrade.major_upgrade import NO_WAIVERS, Waivers

@@ -16,7 +16,7 @@ from ha.backup.identity.installation_report import identity_family
 from ha.backup.named_backups import why_invalid_name
 from ha.backup.pgbackrest import PgBackRest, failed
 from ha.backup.report import families as backup_families
-from ha.backup.restore.restore_from_backup import RecoveryTarget
+from ha.backup.restore.requested_target import RecoveryTarget
 from ha.base.credentials import Accepted
 from ha.base.image import image_contents
 from ha.base.process import CommandFailed

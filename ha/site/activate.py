@@ -8,8 +8,9 @@ from datetime import UTC, datetime
 from ha.backup.catalog import newest_history, target_timeline
 from ha.backup.identity.copy_or_replacement import Installation, Standing
 from ha.backup.lineage import mint
+from ha.backup.restore.detach import detach
+from ha.backup.restore.failures import Unreachable
 from ha.backup.restore.recovered_server import recovered_server
-from ha.backup.restore.restore_from_backup import Unreachable, detach
 from ha.backup.succession import NONE
 from ha.base.atomic_file import sync_folder
 from ha.postgres.data_removal import NoKnownCopy, OnInstance, move_data, remove_data

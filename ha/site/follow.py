@@ -12,7 +12,7 @@ from ha.backup.pgbackrest import failed
 from ha.backup.recovery_target import parse_point
 from ha.backup.restore.backup_choice import newest_intact
 from ha.backup.restore.clone_from_backup import copy_backup
-from ha.backup.restore.restore_from_backup import Unreachable
+from ha.backup.restore.failures import Unreachable
 from ha.backup.restore.wal_gaps import WalGaps
 from ha.base.atomic_file import sync_folder
 from ha.base.logs import FailureLog

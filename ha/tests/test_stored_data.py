@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ha.backup.identity.copy_or_replacement import Installation, Place, Standing, at_start
-from ha.backup.restore.restore_from_backup import RecoveryTarget
+from ha.backup.restore.requested_target import RecoveryTarget
 from ha.base.atomic_file import LEAST_BYTES
 from ha.move import state as move_state
 from ha.postgres.data_directory import Acknowledged, Volume

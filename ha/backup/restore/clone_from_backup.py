@@ -13,7 +13,7 @@ from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.restore.backup_choice import Choice, after_failure, for_a_clone, with_older
 from ha.backup.restore.damage import describe_damage
-from ha.backup.restore.restore_from_backup import Unreachable
+from ha.backup.restore.failures import Unreachable
 from ha.base.process import CommandFailed
 from ha.postgres.cloning.clone import run_copy
 from ha.postgres.data_directory import Volume, new_tablespace_home

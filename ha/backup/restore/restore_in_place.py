@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 from ha.backup.pgbackrest import PgBackRest
-from ha.backup.restore.restore_from_backup import RecoveryTarget, keep_target
+from ha.backup.restore.requested_target import RecoveryTarget, keep_target
 from ha.backup.wal_archiving.archiving import ArchivePosition
 from ha.backup.wal_archiving.last_wal import unarchived_files
 from ha.postgres.data_directory import Volume

@@ -18,7 +18,9 @@ from ha.backup.recovery_target import parse_point
 from ha.backup.repository_config import store_keys
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.restore.clone_from_backup import copy_backup
-from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable
+from ha.backup.restore.failures import Unreachable
+from ha.backup.restore.requested_target import RecoveryTarget
+from ha.backup.restore.restore_from_backup import Restoring
 from ha.backup.restore.wal_gaps import WalGaps
 from ha.backup.s3.s3_server import Folder, Handler, S3Error, Server
 from ha.backup.tests.pod_steps import LINEAGE, SETTINGS, TOOL, VOLUME, create, query, start

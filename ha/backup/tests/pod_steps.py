@@ -12,7 +12,8 @@ from ha.backup.identity.copy_or_replacement import Installation, Place
 from ha.backup.pgbackrest import SESSION, PgBackRest
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.restore.clone_from_backup import copy_backup
-from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring
+from ha.backup.restore.requested_target import RecoveryTarget
+from ha.backup.restore.restore_from_backup import Restoring
 from ha.base.process import run
 from ha.base.settings import Settings
 from ha.commands.restore_test import RestoreTest

@@ -7,7 +7,9 @@ import pytest
 
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.restore.empty_start import RECHECK_S
-from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable, keep_target
+from ha.backup.restore.failures import Unreachable
+from ha.backup.restore.requested_target import RecoveryTarget, keep_target
+from ha.backup.restore.restore_from_backup import Restoring
 from ha.backup.succession import History
 from ha.base.settings import SettingsError
 from ha.base.tests.test_settings import backup_settings

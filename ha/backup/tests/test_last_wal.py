@@ -12,7 +12,7 @@ import psycopg2
 import pytest
 
 from ha.backup.restore import restore_in_place
-from ha.backup.restore.restore_from_backup import RecoveryTarget
+from ha.backup.restore.requested_target import RecoveryTarget
 from ha.backup.restore.restore_in_place import NOT_STOPPED, InPlaceRestore
 from ha.backup.wal_archiving.archiving import ArchivePosition, ArchiveTerm
 from ha.postgres.data_directory import Volume

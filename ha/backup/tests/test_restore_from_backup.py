@@ -12,10 +12,12 @@ import pytest
 
 from ha.backup.catalog import Backup, Span, Stanza, last_written
 from ha.backup.recovery_target import RecoveryPoint
-from ha.backup.restore import recovered_server
-from ha.backup.restore import restore_from_backup as tested
+from ha.backup.restore import backup_replay, recovered_server
 from ha.backup.restore.archive_reader import ArchiveReader
-from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable, recovery_options
+from ha.backup.restore.backup_replay import BackupReplay, recovery_options
+from ha.backup.restore.failures import TOO_EARLY, DamagedBackup, Unreachable
+from ha.backup.restore.requested_target import RecoveryTarget
+from ha.backup.restore.restore_from_backup import Restoring
 from ha.backup.restore.wal_gaps import archive_end
 from ha.base.process import CommandFailed
 from ha.base.tests.test_settings import backup_settings
@@ -113,7 +115,7 @@ def test_an_unusable_backup_falls_back_to_the_previous_one(
             raise CommandFailed(["postgres"], 1, f"2026-12-22 UTC [1] {said}")
 
     monkeypatch.setattr(restoring, "_copy", lambda stanza, backup: seen.append(backup.label))
-    monkeypatch.setattr(restoring, "_replay", replay)
+    monkeypatch.setattr(BackupReplay, "run", replay)
     monkeypatch.setattr(instance.volume, "adopt_incoming", lambda: seen.append("adopted"))
     if tried[-1] == "old":
         restoring.run(RecoveryTarget("20261218-210405-3f9c", at))
@@ -136,12 +138,12 @@ def test_the_backups_after_a_restore_point_are_not_restored_one_by_one(world, mo
 
     def replay(*_):
         if seen[-1] > 2:
-            raise CommandFailed(["postgres"], 1, f"FATAL:  {tested.TOO_EARLY}")
+            raise CommandFailed(["postgres"], 1, f"FATAL:  {TOO_EARLY}")
 
     monkeypatch.setattr(restoring.tool, "stanza", lambda lineage: Stanza(lineage, backups))
     monkeypatch.setattr(restoring.tool, "find_point", Mock(side_effect=[found]))
     monkeypatch.setattr(restoring, "_copy", lambda stanza, backup: seen.append(backup.ended))
-    monkeypatch.setattr(restoring, "_replay", replay)
+    monkeypatch.setattr(BackupReplay, "run", replay)
     monkeypatch.setattr(instance.volume, "adopt_incoming", lambda: None)
     with nullcontext() if found else pytest.raises(Unreachable, match="has no restore point 'here'"):
         restoring.run(RecoveryTarget("20261218-210405-3f9c", "here"))
@@ -173,14 +175,14 @@ def test_a_replay_adopts_limits_that_the_source_raised_after_the_backup(
         if not (succeeds and given[-1] == seen[-1]):
             raise CommandFailed(["postgres"], 1, "FATAL:  maximum number of prepared transactions reached")
 
-    monkeypatch.setattr(tested, "standby_floor", floor)
-    monkeypatch.setattr(tested, "prepare_recovery", lambda *_: None)
+    monkeypatch.setattr(backup_replay, "standby_floor", floor)
+    monkeypatch.setattr(backup_replay, "prepare_recovery", lambda *_: None)
     monkeypatch.setattr(
-        tested, "render_config", lambda _, room: given.append(room["max_prepared_transactions"])
+        backup_replay, "render_config", lambda _, room: given.append(room["max_prepared_transactions"])
     )
-    monkeypatch.setattr(restoring, "_finish", finish)
+    monkeypatch.setattr(BackupReplay, "_finish", finish)
     with nullcontext() if succeeds else pytest.raises(CommandFailed):
-        restoring._replay(Stanza("x"), RecoveryPoint(), "7")
+        restoring._replay()._with_sources_limits(Stanza("x"), RecoveryPoint(), "7")
     assert given == seen
 
 
@@ -206,9 +208,9 @@ def test_a_replay_gets_replaced_keys(world, monkeypatch, tmp_path):
         beat()
         raise OSError((restoring.tool.folder / "reader.conf").read_text())
 
-    monkeypatch.setattr("ha.backup.restore.restore_from_backup.recovered_server", replay)
+    monkeypatch.setattr("ha.backup.restore.backup_replay.recovered_server", replay)
     with pytest.raises(OSError, match="repo1-s3-key=new"):
-        restoring._finish(Stanza("a"), RecoveryPoint(), "1")
+        restoring._replay()._finish(Stanza("a"), RecoveryPoint(), "1")
 
 
 @pytest.mark.parametrize(
@@ -234,7 +236,7 @@ def test_the_fallback_goes_on_to_the_backups_whose_wal_was_not_listed_at_first(w
 
     def copy(stanza, backup):
         seen.append(backup.label)
-        raise tested.DamagedBackup(f"{backup.label} is damaged")
+        raise DamagedBackup(f"{backup.label} is damaged")
 
     monkeypatch.setattr(restoring.tool, "older_spans", lambda *_: [Span((oldest, *BACKUPS), ())])
     monkeypatch.setattr(restoring, "_copy", copy)

@@ -8,7 +8,9 @@ import pytest
 
 from ha.backup.catalog import Backup, Stanza
 from ha.backup.restore import restore_growth
-from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring, Unreachable
+from ha.backup.restore.failures import Unreachable
+from ha.backup.restore.requested_target import RecoveryTarget
+from ha.backup.restore.restore_from_backup import Restoring
 from ha.backup.restore.restore_growth import wait_for_space
 from ha.backup.tests.test_restore_from_backup import Archive
 from ha.base.tests.test_settings import parse

@@ -6,7 +6,8 @@ import time
 
 import pytest
 
-from ha.backup.restore.restore_from_backup import RecoveryTarget, Restoring
+from ha.backup.restore.requested_target import RecoveryTarget
+from ha.backup.restore.restore_from_backup import Restoring
 from ha.backup.restore.restore_in_place import HOLD_S, InPlaceRestore
 from ha.postgres.data_removal import set_aside_data
 from ha.quorum.record import Lost

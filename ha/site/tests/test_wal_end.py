@@ -4,7 +4,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from ha.backup.restore.restore_from_backup import Unreachable
+from ha.backup.restore.failures import Unreachable
 from ha.base.settings import Site as SiteSettings
 from ha.postgres.wal.tests.test_wal_end import BEGIN, SEGMENT, TWO_PAGES, file, write
 from ha.postgres.wal.wal_end import has_record_after, partial_record
