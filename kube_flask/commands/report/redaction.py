@@ -5,6 +5,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 from urllib.parse import quote, quote_plus, unquote
 
@@ -105,16 +106,28 @@ class Redactor:
     def text(self, text: str) -> str:
         """Redact a text. All matches are found in the original, so that one replacement cannot hide another match."""
         spans = [match.span("secret") for pattern in self.patterns for match in pattern.finditer(text)]
-        for value in self.long_values:
-            start = -1
-            while (start := text.find(value, start + 1)) >= 0:
-                spans.append((start, start + len(value)))
+        spans += self._long_spans(text)
         pieces, done = [], -1
         for start, end in sorted(spans):
             if start > done:
                 pieces += [text[max(done, 0) : start], REDACTED]
             done = max(done, end)
         return "".join(pieces) + text[max(done, 0) :]
+
+    def _long_spans(self, text: str) -> Iterator[tuple[int, int]]:
+        """Yield each occurrence of a long value. One pass finds them all, because 200 roles have 16,000 spellings."""
+        lengths = self._lengths_by_prefix
+        for start in range(len(text) - SHORT + 1):
+            for length in lengths.get(text[start : start + SHORT], ()):
+                if (found := text[start : start + length]) in self.long_values:
+                    yield start, start + len(found)
+
+    @cached_property
+    def _lengths_by_prefix(self) -> dict[str, set[int]]:
+        lengths: dict[str, set[int]] = {}
+        for value in self.long_values:
+            lengths.setdefault(value[:SHORT], set()).add(len(value))
+        return lengths
 
     def document(self, value: Any) -> Any:
         """Redact parsed JSON, in which a name and its value are separate strings."""

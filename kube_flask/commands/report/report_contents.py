@@ -87,7 +87,7 @@ def read_secrets(kubectl: Kubectl, pod_objects: Sequence[Any]) -> tuple[list[Any
         except KubectlError as error:
             unread.append(f"the Secret {name}: {error.reason}")
 
-    with ThreadPoolExecutor(len(names) or 1) as threads:
+    with ThreadPoolExecutor() as threads:
         return [secret for secret in threads.map(read, names) if secret], unread
 
 

@@ -113,6 +113,34 @@ def test_one_match_does_not_hide_another():
     )
 
 
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("abcdefgh", "#"),
+        ("abcdefg", "abcdefg"),
+        ("<abcdefghij> <abcdefghi>", "<#> <#i>"),
+        ("<abcdefghijklmn>", "<#>"),
+        ("<xyxyxyxyxy> xyxyxyx", "<#> xyxyxyx"),
+    ],
+)
+def test_values_that_overlap_or_begin_alike_are_removed_whole(text, expected):
+    redactor = Redactor(frozenset({"abcdefgh", "abcdefghij", "ghijklmn", "xyxyxyxy"}))
+    assert redactor.text(text) == expected.replace("#", REDACTED)
+
+
+def test_a_text_is_not_searched_once_for_each_value():
+    class Values(frozenset):
+        passes = 0
+
+        def __iter__(self):
+            self.passes += 1
+            return super().__iter__()
+
+    values = Values({"first value", "second value"})
+    assert Redactor(values).document({"a": ["first value", "b"]}) == {"a": [REDACTED, "b"]}
+    assert values.passes == 1
+
+
 def test_objects_lose_secret_fields_and_keep_references():
     reference = {"name": "PGPASSWORD", "valueFrom": {"secretKeyRef": {"name": "db-shop", "key": "password"}}}
     kept = {"env": [reference, {"name": "TZ", "value": "UTC"}], "automountServiceAccountToken": True}
