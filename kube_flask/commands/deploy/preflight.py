@@ -4,6 +4,7 @@ import base64
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -63,17 +64,22 @@ class Facts:
 
 def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> Facts:
     """Query the cluster. Raises KubectlError."""
+    # The first request runs alone, so that a credential plugin asks for a login only once.
     version = json.loads(kubectl.run("get", "--raw=/version"))["gitVersion"]
-    denied = _denied(kubectl, wanted)
-    readable = [one for one in wanted if ("get", one["kind"], objects.key(one).namespace) not in denied]
-    nodes, classes, volumes = (
-        _list(kubectl, kind) for kind in ("nodes", "storageclasses", "persistentvolumes")
-    )
-    absent = [one for one in _prerequisites(settings, wanted) if _is_absent(kubectl, one)]
-    live = objects.live(kubectl, readable)
-    held = deleted_secrets.held_by_pods(settings, wanted, live, _recorded_secrets(kubectl, settings))
+    with ThreadPoolExecutor() as threads:
+        lists = [
+            threads.submit(_list, kubectl, kind) for kind in ("nodes", "storageclasses", "persistentvolumes")
+        ]
+        recorded = threads.submit(_recorded_secrets, kubectl, settings)
+        proxy = threads.submit(service_proxy.find, kubectl)
+        denied = _denied(kubectl, wanted)
+        readable = [one for one in wanted if ("get", one["kind"], objects.key(one).namespace) not in denied]
+        nodes, classes, volumes = (listed.result() for listed in lists)
+        absent = [one for one in _prerequisites(settings, wanted) if _is_absent(kubectl, one)]
+        live = objects.live(kubectl, readable)
+    held = deleted_secrets.held_by_pods(settings, wanted, live, recorded.result())
     deleted = [one for one in held if _is_absent(kubectl, one)]
-    proxy, pems = service_proxy.find(kubectl), _certificates(kubectl, settings, absent)
+    pems = _certificates(kubectl, settings, absent)
     previous, is_changed = _previous_passphrase(kubectl, settings, wanted, live)
     return Facts(
         version,
@@ -84,7 +90,7 @@ def inspect(kubectl: Kubectl, settings: Settings, wanted: Sequence[Object]) -> F
         live,
         absent,
         deleted,
-        proxy,
+        proxy.result(),
         pems,
         previous,
         is_changed,

@@ -8,6 +8,7 @@ Secret or volume claim.
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
 from kube_flask.base.kubectl import Kubectl, KubectlError
@@ -73,16 +74,19 @@ def find(kubectl: Kubectl, settings: Settings, generated: Sequence[Object]) -> P
     here, ours = f"--namespace={settings.namespace}", f"{PART_OF}={settings.part_of}"
     files = _applied_files(kubectl, settings)
     built_in = ",".join(kind for kind in OPTIONAL if kind not in OPERATOR_KINDS)
-    live = _readable(kubectl, built_in, here, f"--selector={ours}")
-    for kind in OPERATOR_KINDS:
-        live += _readable(kubectl, f"{kind}.monitoring.coreos.com", here, f"--selector={ours}")
+    queries = [[built_in, here, f"--selector={ours}"]]
+    queries += [[f"{kind}.monitoring.coreos.com", here, f"--selector={ours}"] for kind in OPERATOR_KINDS]
     if settings.cluster_scoped:
-        live += _readable(kubectl, ",".join(CLUSTER_SCOPED), f"--selector={ours}")
+        queries.append([",".join(CLUSTER_SCOPED), f"--selector={ours}"])
     # A user with rights in single namespaces cannot list all, so also ask those of the previous settings.
     roles = json.loads(files.get("databases.json", "{}")).get("roles", {}).values()
     previous = sorted({f"--namespace={one}" for role in roles for one in role.get("namespaces", ())})
-    for where in ("--all-namespaces", *previous):
-        live += _readable(kubectl, ",".join(RIGHTS), where, f"--selector={ours},{COMPONENT}={COPIES}")
+    copies = f"--selector={ours},{COMPONENT}={COPIES}"
+    queries += [[",".join(RIGHTS), where, copies] for where in ("--all-namespaces", *previous)]
+    with ThreadPoolExecutor() as threads:
+        live = [
+            one for found in threads.map(lambda query: _readable(kubectl, *query), queries) for one in found
+        ]
     return plan(settings, generated, json.loads(files.get(INVENTORY, "[]")), live)
 
 
