@@ -6,6 +6,7 @@ context unless this machine knows only one.
 
 import json
 from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -76,13 +77,13 @@ def discover(shell: Shell, settings: Settings, file: Path | None = None) -> list
     ours = [for_preset(plain, preset).kubeconfig for preset in PRESETS]
     ours += sorted(settings.cache.glob("gke/*/kubeconfig"))
     files: Sequence[Path | None] = [file] if file else [None, *(path for path in ours if path.exists())]
-    found: list[Context] = []
-    for path in files:
+
+    def read(path: Path | None) -> list[Context]:
         with as_step_failure(f"cannot read {path or 'the default kubeconfig'}"):
-            found += parse(
-                shell.kubectl(_program(settings, path)).run("config", "view", "--output=json"), path
-            )
-    return found
+            return parse(shell.kubectl(_program(settings, path)).run("config", "view", "--output=json"), path)
+
+    with ThreadPoolExecutor() as threads:
+        return [context for of_file in threads.map(read, files) for context in of_file]
 
 
 def kubectl_program(settings: Settings, context: Context) -> tuple[str, ...]:

@@ -48,15 +48,20 @@ class Entry:
         return ".".join(filter(None, (self.kind.lower(), self.group)))
 
 
-def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
-    """Compare the cluster with the installation's inventory. Raises KubectlError."""
-    name = installation.named(CONFIG_MAP)
-    if (config := kubectl.get("configmap", name, "--ignore-not-found")) is None:
+def check(
+    installation: Installation, kubectl: Kubectl, config: Object | None, live: Sequence[Object]
+) -> list[Problem]:
+    """Compare the cluster with the installation's inventory. Raises KubectlError.
+
+    config: the agents' ConfigMap, if it exists. live: all of the installation's objects of some kinds, among them the
+    Services and pods.
+    """
+    if config is None:
+        name = installation.named(CONFIG_MAP)
         return [Problem(f"missing: ConfigMap {name}, without which no pod starts", APPLY)]
     entries = [Entry(**entry) for entry in json.loads(config.get("data", {}).get("inventory.json", "[]"))]
     secrets = json.loads(config.get("data", {}).get("objects.json", "{}")).get("secrets", {})
-    existing = _existing(installation, kubectl, entries)
-    live = kubectl.get("services,pods", installation.selector())["items"]
+    existing = _existing(installation, kubectl, entries, live)
     found = [*_missing_secrets(installation, kubectl, secrets, live), *compare(entries, existing, live)]
     if HELM_RELEASE in config.get("metadata", {}).get("annotations", {}):
         return [replace(one, remedy=one.remedy.replace(APPLY, UPGRADE)) for one in found]
@@ -93,21 +98,19 @@ def _has_read_secrets(one: Object) -> bool:
 
 
 def _existing(
-    installation: Installation, kubectl: Kubectl, entries: Sequence[Entry]
+    installation: Installation, kubectl: Kubectl, entries: Sequence[Entry], live: Sequence[Object]
 ) -> dict[str, set[str] | None]:
     """Return the names that exist for each resource, or None if the user may not read them.
 
     kubectl requests only five names a second, so one list comes first, and only what it lacks is requested by name.
     """
     resources = list(dict.fromkeys(entry.resource for entry in entries))
-    if not resources:
-        return {}
-    try:
-        listed = kubectl.run("get", ",".join(resources), installation.selector(), "--output=name").split()
-    except KubectlError as error:
-        if UNKNOWN_KIND not in error.stderr and "(Forbidden)" not in error.stderr:
-            raise
-        listed = error.stdout.split()
+    seen = [Entry(one["kind"], one["apiVersion"].rpartition("/")[0], one["metadata"]["name"]) for one in live]
+    covered = {entry.resource for entry in seen}
+    listed = {f"{entry.resource}/{entry.name}" for entry in seen}
+    listed |= _labelled(
+        installation, kubectl, [resource for resource in resources if resource not in covered]
+    )
     unlisted = [entry for entry in entries if f"{entry.resource}/{entry.name}" not in listed]
 
     def names(resource: str) -> set[str] | None:
@@ -117,6 +120,18 @@ def _existing(
 
     with ThreadPoolExecutor(THREADS) as threads:
         return dict(zip(resources, threads.map(names, resources), strict=True))
+
+
+def _labelled(installation: Installation, kubectl: Kubectl, resources: Sequence[str]) -> set[str]:
+    """Return `resource/name` of each of the installation's objects of these kinds that the user may list."""
+    if not resources:
+        return set()
+    try:
+        return set(kubectl.run("get", ",".join(resources), installation.selector(), "--output=name").split())
+    except KubectlError as error:
+        if UNKNOWN_KIND not in error.stderr and "(Forbidden)" not in error.stderr:
+            raise
+        return set(error.stdout.split())
 
 
 def _existing_secrets(kubectl: Kubectl, entries: Sequence[Entry]) -> set[str] | None:

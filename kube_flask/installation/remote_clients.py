@@ -8,11 +8,11 @@ import struct
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from kube_flask.base.kubectl import Kubectl
 from kube_flask.installation import service_proxy
-from kube_flask.installation.diagnosis import Problem
+from kube_flask.installation.diagnosis import COMPONENT, Problem
 from kube_flask.installation.installation import Installation
 from kube_flask.synth.settings.ports import POOLED_PORT, PORT, READ_PORT, RELAY_PORT
 
@@ -49,10 +49,13 @@ class Pod(NamedTuple):
     addresses: tuple[str, ...] = ()
 
 
-def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
-    """Return notes on the unprotected connections, or nothing without `pgpool.node_local`."""
-    service = "service", installation.named("pgpool-rw"), "--output=jsonpath={.spec.trafficDistribution}"
-    if (kubectl.try_run("get", *service) or "").strip() != "PreferSameNode":
+def check(installation: Installation, kubectl: Kubectl, live: Sequence[Mapping[str, Any]]) -> list[Problem]:
+    """Return notes on the unprotected connections, or nothing without `pgpool.node_local`.
+
+    live: the installation's objects, among them the Services and pods.
+    """
+    services = {one["metadata"]["name"]: one["spec"] for one in live if one["kind"] == "Service"}
+    if services.get(installation.named("pgpool-rw"), {}).get("trafficDistribution") != "PreferSameNode":
         return []
 
     def clients(pooler: Pod) -> list[str] | None:
@@ -60,11 +63,21 @@ def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
         table = kubectl.try_run(*command, timeout_s=TIMEOUT_S)
         return None if table is None else list(client_addresses(table))
 
-    poolers = _pods(kubectl, installation.selector("pgpool"))
+    poolers = [
+        Pod(installation.namespace, one["metadata"]["name"], one["spec"]["nodeName"])
+        for one in live
+        if one["kind"] == "Pod"
+        and one["metadata"]["labels"].get(COMPONENT) == "pgpool"
+        and one["status"].get("phase") == "Running"
+    ]
     with ThreadPoolExecutor(len(poolers) or 1) as threads:
         connected = dict(zip(poolers, threads.map(clients, poolers), strict=True))
-    proxy = service_proxy.find(kubectl)
+    # The pods are listed last, so that every connected one is among them.
     pods = _pods(kubectl, "--all-namespaces") or _pods(kubectl)
+    found = notes(connected, pods)
+    if all(note.remedy != OTHER_POOLER[1] for note in found):
+        return found
+    proxy = service_proxy.find(kubectl)
     return notes(connected, pods, "" if proxy.is_suitable else proxy.name)
 
 

@@ -13,7 +13,7 @@ from kube_flask.base.shell import Shell, as_step_failure
 from kube_flask.installation import absent_pods, inventory, remote_clients, unused_objects
 from kube_flask.installation.diagnosis import COMPONENT, KINDS, Problem, diagnose, needs_events
 from kube_flask.installation.held_rollout import held_rollouts
-from kube_flask.installation.installation import STATEFUL_SET, Installation
+from kube_flask.installation.installation import CONFIG_MAP, STATEFUL_SET, Installation
 from kube_flask.typed import typed
 
 __all__ = [
@@ -32,6 +32,8 @@ __all__ = [
 BAD_SETTINGS = 2
 """The exit code of `ha` if the settings rule a command out. All pods share them, so no other pod need be tried."""
 HA_STATUS_S = 30
+OPTIONAL_KINDS = "cronjobs,networkpolicies,poddisruptionbudgets,roles,rolebindings"
+"""The kinds that the status also checks if the user may list them."""
 POD_TABLE = ("--field-selector=status.phase!=Succeeded", "--output=wide")
 """The options of `kubectl get pods`. They leave out the pods of completed Jobs."""
 NAMES_AND_READINESS = (
@@ -68,11 +70,18 @@ def problems(installation: Installation, shell: Shell) -> list[Problem]:
     """Return held rollouts, missing and unused objects, unprotected clients and failed starts. Raises StepFailed."""
     kubectl, command = installation.kubectl(shell, log_output=False), installation.kubectl_command
     with as_step_failure(installation.cluster), ThreadPoolExecutor() as threads:
-        unused, absent, remote = (
-            threads.submit(check, installation, kubectl)
-            for check in (unused_objects.check, inventory.check, remote_clients.check)
+        # Each kind is listed once for all checks, because a kubectl takes 0.1 s of CPU before its first request.
+        config = threads.submit(
+            kubectl.get, "configmap", installation.named(CONFIG_MAP), "--ignore-not-found"
         )
-        objects = kubectl.get(KINDS, installation.selector())["items"]
+        optional = threads.submit(unused_objects.readable, kubectl, OPTIONAL_KINDS, installation.selector())
+        required = kubectl.get(f"services,{KINDS}", installation.selector())["items"]
+        remote = threads.submit(remote_clients.check, installation, kubectl, required)
+        unused, absent = (
+            threads.submit(check, installation, kubectl, config.result(), [*required, *optional.result()])
+            for check in (unused_objects.check, inventory.check)
+        )
+        objects = [item for item in required if item["kind"] != "Service"]
         instances = [item for item in objects if item["metadata"]["labels"].get(COMPONENT) == STATEFUL_SET]
         no_pod = absent_pods.check(kubectl, instances, command)
         failed_starts = absent_pods.merge(_diagnose(installation, kubectl, objects), no_pod)

@@ -10,14 +10,17 @@ from typing import Any
 
 from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.installation.diagnosis import Problem
-from kube_flask.installation.installation import CONFIG_MAP, Installation
+from kube_flask.installation.installation import Installation
 
-__all__ = ["check", "notes"]
+__all__ = ["check", "notes", "readable"]
 
 Object = Mapping[str, Any]
-KINDS = "services,statefulsets,deployments,cronjobs,networkpolicies,poddisruptionbudgets,roles,rolebindings"
+KINDS = (
+    *("Service", "StatefulSet", "Deployment", "CronJob"),
+    *("NetworkPolicy", "PodDisruptionBudget", "Role", "RoleBinding"),
+)
 """The kinds that have an effect by themselves."""
-COMPONENT, OURS = "app.kubernetes.io/name", "app.kubernetes.io/managed-by=kube-flask"
+COMPONENT, MANAGED_BY = "app.kubernetes.io/name", "app.kubernetes.io/managed-by"
 PLATFORM = "kube-flask/platform"
 """An annotation of the manifests' objects. `kubectl expose` copies the labels to a user's Service, but not this."""
 COPIES, FORWARDER, TODO = "secret-copies", "move-forwarder", "todo"
@@ -29,22 +32,29 @@ REMEDIES = {
 }
 
 
-def check(installation: Installation, kubectl: Kubectl) -> list[Problem]:
-    """Return a note with the command that deletes them, for each group of unused objects. Raises KubectlError."""
-    config = kubectl.get("configmap", installation.named(CONFIG_MAP), "--ignore-not-found") or {}
-    files = {
-        name: json.loads(text) for name, text in config.get("data", {}).items() if name.endswith(".json")
-    }
+def check(
+    installation: Installation, kubectl: Kubectl, config: Object | None, live: Sequence[Object]
+) -> list[Problem]:
+    """Return a note with the command that deletes them, for each group of unused objects. Raises KubectlError.
+
+    config: the agents' ConfigMap, if it exists. live: the installation's objects in its own namespace.
+    """
+    data = (config or {}).get("data", {})
+    files = {name: json.loads(text) for name, text in data.items() if name.endswith(".json")}
     if "inventory.json" not in files:
         return []
-    here = _readable(kubectl, KINDS, f"{installation.selector()},{OURS}")
-    copies = _readable(kubectl, "roles,rolebindings", installation.selector(COPIES), "--all-namespaces")
+    here = [
+        one
+        for one in live
+        if one["kind"] in KINDS and one["metadata"]["labels"].get(MANAGED_BY) == "kube-flask"
+    ]
+    copies = readable(kubectl, "roles,rolebindings", installation.selector(COPIES), "--all-namespaces")
     elsewhere = [one for one in copies if one["metadata"]["namespace"] != installation.namespace]
     return notes(installation, files, [*here, *elsewhere])
 
 
-def _readable(kubectl: Kubectl, *arguments: str) -> list[Object]:
-    """Return the objects of those kinds that the user may list."""
+def readable(kubectl: Kubectl, *arguments: str) -> list[Object]:
+    """Return the objects of those kinds that the user may list. Raises KubectlError."""
     try:
         return list(kubectl.get(*arguments)["items"])
     except KubectlError as error:

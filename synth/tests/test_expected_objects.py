@@ -62,8 +62,9 @@ def pod_of(workload, phase):
         else {"kind": "StatefulSet", "name": name}
     )
     return {
+        "apiVersion": "v1",
         "kind": "Pod",
-        "metadata": workload["spec"]["template"]["metadata"] | {"ownerReferences": [owner]},
+        "metadata": workload["spec"]["template"]["metadata"] | {"name": name, "ownerReferences": [owner]},
         "status": {"phase": phase, "conditions": [{"type": "Ready", "status": "True"}]},
     }
 
@@ -93,9 +94,6 @@ def status(platform, *, deleted=None, down=None, errors=None, phase="Running"):
                 return "\n".join(
                     f"{doc['metadata']['name']} Opaque" for doc in docs if doc["kind"] == "Secret"
                 )
-            if resource == "services,pods":
-                pods = [pod_of(doc, phase) for doc in running if doc is not down]
-                return json.dumps({"items": [*(doc for doc in docs if doc["kind"] == "Service"), *pods]})
             if "," in resource:
                 by_kind = {each.partition(".")[0]: each for each in resource.split(",")}
                 for refused in by_kind.keys() & (errors or {}).keys():
@@ -103,13 +101,13 @@ def status(platform, *, deleted=None, down=None, errors=None, phase="Running"):
                 ours = [doc for doc in docs if doc["kind"].lower() in by_kind]
                 return "\n".join(f"{by_kind[doc['kind'].lower()]}/{doc['metadata']['name']}" for doc in ours)
             found = [doc for doc in docs if doc["kind"].lower() == kind and doc["metadata"]["name"] in words]
-            if "--output=json" in words:
-                return "".join(map(json.dumps, found))
             return "\n".join(f"{resource}/{doc['metadata']['name']}" for doc in found)
 
-    return inventory.check(
-        Installation((), platform.settings.namespace, "", platform.settings.name), Cluster()
-    )
+    ours = Installation((), platform.settings.namespace, "", platform.settings.name)
+    config = next((doc for doc in docs if title(doc) == f"ConfigMap {ours.named('ha')}"), None)
+    live = [doc for doc in docs if doc["kind"] in ("Service", *WORKLOADS)]
+    live += [pod_of(doc, phase) for doc in running if doc is not down]
+    return inventory.check(ours, Cluster(), config, live)
 
 
 def test_a_complete_installation_has_no_problem(applied):

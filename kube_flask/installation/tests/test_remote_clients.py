@@ -1,6 +1,10 @@
 """Which connections the status reports as unprotected."""
 
-from kube_flask.installation.remote_clients import Pod, client_addresses, notes, parse_pods
+import pytest
+
+from kube_flask.base.kubectl import Kubectl
+from kube_flask.installation.installation import Installation
+from kube_flask.installation.remote_clients import Pod, check, client_addresses, notes, parse_pods
 
 TABLE = """\
   sl  local_address rem_address   st tx_queue
@@ -50,3 +54,30 @@ def test_a_proxy_that_ignores_the_preference_is_named_only_if_clients_bypass_the
     assert notes({A: ["ip-a"], B: ["ip-b"]}, PODS, "Cilium") == []
     [note] = notes({A: ["ip-a", "ip-b"], B: []}, PODS, "Cilium")
     assert note.remedy.startswith("Cilium probably ignores")
+
+
+@pytest.mark.parametrize(
+    ("distribution", "clients_node", "calls", "remedies"),
+    [
+        (None, "b", [], []),
+        ("PreferSameNode", "a", ["pgpool-a", "pgpool-b", "pods"], []),
+        ("PreferSameNode", "b", ["daemonsets", "pgpool-a", "pgpool-b", "pods", "pods"], ["Cilium"]),
+    ],
+)
+def test_only_what_a_note_needs_is_requested(distribution, clients_node, calls, remedies, tmp_path):
+    def pod(name, node, phase="Running"):
+        metadata = {"name": name, "labels": {"app.kubernetes.io/name": name.partition("-")[0]}}
+        return {"kind": "Pod", "metadata": metadata, "spec": {"nodeName": node}, "status": {"phase": phase}}
+
+    live = [
+        {"kind": "Service", "metadata": {"name": "pgpool-rw"}, "spec": {"trafficDistribution": distribution}},
+        *(pod("pgpool-a", "a"), pod("pgpool-b", "b"), pod("pgpool-c", "c", "Pending"), pod("todo-a", "a")),
+    ]
+    script = f"""echo "$2" >> {tmp_path}/calls; case "$2" in
+        pgpool-a) echo '5: 0201F40A:1538 0901F40A:C005 01' ;;
+        pods) echo web shop {clients_node} 192.0.2.2 10.244.1.9 ;;
+        daemonsets) echo cilium image ;; esac"""
+    (tmp_path / "calls").touch()
+    found = check(Installation((), "db", "test"), Kubectl(("sh", "-c", script, "kubectl")), live)
+    assert [note.remedy.split()[0] for note in found] == remedies
+    assert sorted((tmp_path / "calls").read_text().split()) == calls

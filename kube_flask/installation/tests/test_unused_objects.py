@@ -18,7 +18,7 @@ MOVING, WITH_TODO = {"ha.json": {"move": {}}}, {"objects.json": {"services_of_de
 
 def live(kind, name, component="pgpool", namespace="db"):
     annotations = {} if component == "secret-copies" else {"kube-flask/platform": "x"}
-    labels = {"app.kubernetes.io/name": component}
+    labels = {"app.kubernetes.io/name": component, "app.kubernetes.io/managed-by": "kube-flask"}
     metadata = {"name": name, "namespace": namespace, "labels": labels, "annotations": annotations}
     return {"kind": kind, "metadata": metadata}
 
@@ -57,11 +57,18 @@ def test_the_forwarders_have_a_command_of_their_own():
     assert ["pgpool.extra_service" in note.remedy for note in found] == [False, True]
 
 
-@pytest.mark.parametrize(("files", "count"), [(FILES, 1), ({"ha.json": {}}, 0)])
+@pytest.mark.parametrize(("files", "count"), [(FILES, 2), ({"ha.json": {}}, 0)])
 def test_what_the_user_may_list_is_checked_if_there_is_an_inventory(files, count, tmp_path):
     data = {name: json.dumps(one) for name, one in files.items()}
-    (tmp_path / "config").write_text(json.dumps({"data": data}))
-    (tmp_path / "some").write_text(json.dumps({"items": [live("Service", "extra")]}))
-    script = f"""cd {tmp_path}; case "$*" in *configmap*) cat config; exit ;; *services*) cat some ;; esac
-        echo 'Error from server (Forbidden): roles' >&2; exit 1"""
-    assert len(check(OURS, Kubectl(program=("sh", "-c", script, "kubectl")))) == count
+    (tmp_path / "some").write_text(json.dumps({"items": [live("Role", "db.db-hr", "secret-copies", "web")]}))
+    script = f"cat {tmp_path}/some; echo 'Error from server (Forbidden): rolebindings' >&2; exit 1"
+    kubectl = Kubectl(program=("sh", "-c", script, "kubectl"))
+    assert len(check(OURS, kubectl, {"data": data}, [live("Service", "extra")])) == count
+
+
+def test_other_kinds_and_objects_of_other_tools_are_not_named():
+    foreign = live("Service", "extra")
+    foreign["metadata"]["labels"]["app.kubernetes.io/managed-by"] = "other"
+    kubectl = Kubectl(program=("sh", "-c", """echo '{"items": []}'""", "kubectl"))
+    config = {"data": {"inventory.json": "[]"}}
+    assert check(OURS, kubectl, config, [foreign, live("Pod", "a"), live("Job", "a")]) == []
