@@ -116,18 +116,21 @@ def image_names(objects: Iterable[Any]) -> list[str]:
 
 def prefix(directory: Path) -> str:
     """Return what the setting `name` puts before each object's name; empty if there are no manifests yet."""
-    found = _postgres(documents(directory)) if directory.is_dir() else None
+    return _prefix(documents(directory)) if directory.is_dir() else ""
+
+
+def _prefix(objects: Iterable[Mapping[str, Any]]) -> str:
+    found = _postgres(objects)
     return str(found["metadata"]["name"]).removesuffix("postgres") if found else ""
 
 
 def has_todo(directory: Path) -> bool:
     """Return whether the manifests include the todo application; True if there are no manifests yet."""
-    named = (
-        {(one.get("kind"), one["metadata"]["name"]) for one in documents(directory)}
-        if directory.is_dir()
-        else None
-    )
-    return named is None or ("Deployment", f"{prefix(directory)}todo") in named
+    if not directory.is_dir():
+        return True
+    objects = documents(directory)
+    named = {(one.get("kind"), one["metadata"]["name"]) for one in objects}
+    return ("Deployment", f"{_prefix(objects)}todo") in named
 
 
 def postgres_replicas(objects: Iterable[Mapping[str, Any]]) -> int | None:

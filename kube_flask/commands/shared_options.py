@@ -15,9 +15,9 @@ from kube_flask.base.settings import (
     for_preset,
 )
 from kube_flask.gke import cli as gke
-from kube_flask.images import builder, packages
 from kube_flask.synth.settings.default_file import MY_YAML, has_my_yaml
 from kube_flask.synth.settings.sources import to_stderr
+lazy from kube_flask.images import builder, packages
 
 __all__ = [
     "add_build_options",

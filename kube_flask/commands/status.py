@@ -13,8 +13,8 @@ from kube_flask.commands.shared_options import (
 from kube_flask.gke import cli as gke
 from kube_flask.installation import choice, status
 from kube_flask.installation.ha_command import flags, run_ha
-from kube_flask.kind import status as kind_status
 from kube_flask.synth.settings.default_file import has_my_yaml
+lazy from kube_flask.kind import status as kind_status
 
 __all__ = ["define", "run"]
 

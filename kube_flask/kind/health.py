@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from enum import Enum
 
@@ -97,9 +98,11 @@ def observe(shell: Shell, settings: Settings, known_addresses: Mapping[str, str]
     if ready is not None:
         first_address = settings.service_subnet.rsplit(".", 1)[0] + ".1"
         probe = ["curl", "--silent", "--insecure", "--max-time", "3", f"https://{first_address}/readyz"]
-        reachable = {
-            name: shell.try_output(["docker", "exec", name, *probe], timeout_s=10) == "ok" for name in seen
-        }
+        with ThreadPoolExecutor() as threads:
+            answers = threads.map(
+                lambda name: shell.try_output(["docker", "exec", name, *probe], timeout_s=10), seen
+            )
+            reachable = {name: answer == "ok" for name, answer in zip(seen, answers, strict=True)}
     return Facts(
         running={name: runs for name, (runs, _) in seen.items()},
         addresses={name: address for name, (_, address) in seen.items()},

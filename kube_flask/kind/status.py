@@ -2,6 +2,7 @@
 
 import shlex
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 from rich.console import Console
 
@@ -9,6 +10,7 @@ from kube_flask.base import docker, manifests, paths
 from kube_flask.base.settings import Settings
 from kube_flask.base.shell import Shell
 from kube_flask.installation import status as any_cluster
+from kube_flask.installation.installation import Installation
 from kube_flask.installation.up_readiness import installation, round_trip
 from kube_flask.kind import health, kind_cluster, restart
 from kube_flask.typed import typed
@@ -27,20 +29,22 @@ def show(settings: Settings, console: Console) -> int:
     known = kind_cluster.known_addresses(settings)
     verdict, reason = health.judge(frozenset(settings.nodes), health.observe(shell, settings, known))
     console.print(f"cluster {settings.name}: {verdict.value}, {reason}")
-    if restart.displaced(known, health.containers(shell, settings)):
-        console.print(typed(f"`{settings.words('up')}` restarts the nodes and keeps all data"))
     if verdict is not health.Verdict.HEALTHY:
+        if restart.displaced(known, health.containers(shell, settings)):
+            console.print(typed(f"`{settings.words('up')}` restarts the nodes and keeps all data"))
         console.print(OTHER_CLUSTERS)
         return 1
-    console.print(pod_table(shell, settings), soft_wrap=True, markup=False)
-    problem = None
-    if manifests.has_todo(manifests.folder(settings)):
-        problem = round_trip(settings.url)
-        console.print(
-            f"application {settings.url}: {problem or 'a todo was written and read back'}", markup=False
-        )
-    table, healthy = _ha_status(shell, settings)
-    found = any_cluster.problems(installation(settings), shell)
+    deployed, problem = installation(settings), None
+    with ThreadPoolExecutor() as threads:
+        of_agents = threads.submit(_ha_status, shell, settings, deployed)
+        of_kubernetes = threads.submit(any_cluster.problems, deployed, shell)
+        console.print(pod_table(shell, settings), soft_wrap=True, markup=False)
+        if manifests.has_todo(manifests.folder(settings)):
+            problem = round_trip(settings.url)
+            console.print(
+                f"application {settings.url}: {problem or 'a todo was written and read back'}", markup=False
+            )
+        (table, healthy), found = of_agents.result(), of_kubernetes.result()
     for text in (table, *map(any_cluster.paragraph, found)):
         console.print(text, soft_wrap=True, markup=False)
     return 0 if problem is None and healthy and any_cluster.is_sound(found) else 1
@@ -54,12 +58,11 @@ def pod_table(shell: Shell, settings: Settings) -> str:
 
 def ha_status(shell: Shell, settings: Settings) -> str:
     """Return the output of `ha status` from the first postgres pod that responds. Each reports on all instances."""
-    return _ha_status(shell, settings)[0]
+    return _ha_status(shell, settings, installation(settings))[0]
 
 
-def _ha_status(shell: Shell, settings: Settings) -> tuple[str, bool]:
-    selector = installation(settings).selector("postgres")
-    return any_cluster.ha_status(shell.kubectl(settings.namespaced_kubectl), selector)
+def _ha_status(shell: Shell, settings: Settings, deployed: Installation) -> tuple[str, bool]:
+    return any_cluster.ha_status(shell.kubectl(settings.namespaced_kubectl), deployed.selector("postgres"))
 
 
 def primary(shell: Shell, settings: Settings) -> str:
