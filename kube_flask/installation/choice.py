@@ -10,9 +10,9 @@ from kube_flask.installation import contexts, installation
 from kube_flask.installation.command_line import Invocation, note
 from kube_flask.installation.installation import Installation
 from kube_flask.synth.settings.default_file import MY_YAML, NAMESPACE, has_my_yaml
-from kube_flask.synth.settings.files import read
 from kube_flask.synth.settings.sources import UsageError
 lazy from kube_flask.synth.settings import Settings
+lazy from kube_flask.synth.settings.files import read
 
 __all__ = [
     "add_cluster_options",
