@@ -7,6 +7,7 @@ The chaos process calls one command at a time with `kubectl exec`. Input and out
 - sync RUN: read the pooler addresses from stdin, and print the operation counts.
 - stop RUN: stop the clients, and print their history and a last line with its line count.
 - present RUN: print the run's rows on every instance.
+- sample: read the instances' addresses from stdin, and print the state of each.
 
 psycopg2 and requests are the only libraries in the pod.
 """
@@ -22,6 +23,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -196,6 +198,24 @@ def _present(run: str) -> None:
         print(json.dumps(dump(event)))
 
 
+def _sample(argument: str) -> None:
+    from kube_flask.chaos.clients.postgres import Endpoint, Login
+    from kube_flask.chaos.clients.scheduling import at_once
+    from kube_flask.chaos.events import dump
+    from kube_flask.chaos.observers.sql import Line, sample
+    from kube_flask.chaos.targets.clients import password
+
+    login = Login("monitor", password("monitor"), "postgres")
+
+    def state(member: str, host: str, port: int) -> str:
+        with Line(Endpoint(host, port), login, within_s=ANSWER_S) as line:
+            return json.dumps(dump(sample(member, line)))
+
+    addresses = json.loads(sys.stdin.read())
+    for line in at_once([partial(state, member, *address) for member, address in addresses.items()]):
+        print(line)
+
+
 def _log_tail(work: Work) -> str:
     return " ".join(work.log.read_text(errors="replace").split())[-TAIL:] or "no output"
 
@@ -208,6 +228,7 @@ COMMANDS: Mapping[str, Callable[[str], None]] = {
     "sync": _sync,
     "stop": _stop,
     "present": _present,
+    "sample": _sample,
 }
 
 

@@ -5,10 +5,8 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from kube_flask.chaos.events import PoolView
-from kube_flask.chaos.target import TargetError
 
 APPLICATION = "todo"
 """The demo application, which may not be installed."""
@@ -119,20 +117,3 @@ def judge_agents(output: str, pod: str, members: int) -> list[str]:
         return [*(f"{why}." for why in problems), *([UNKNOWN] if unknown else [])]
     except ValueError, KeyError, TypeError:
         return [f"`ha status` in {pod} printed {' '.join(output.split())[:200]!r}."]
-
-
-def servers_in(output: str, members: Sequence[str]) -> list[Server]:
-    """Parse the instances' states from the output of `ha status --json`. Raises TargetError if it is malformed."""
-    try:
-        statuses = {str(node["name"]): node for node in json.loads(output)["nodes"]}
-    except (ValueError, KeyError, TypeError) as error:
-        raise TargetError(f"`ha status` printed {' '.join(output.split())[:200]!r}.") from error
-    return [_server(member, statuses.get(member, {})) for member in members]
-
-
-def _server(member: str, node_status: Mapping[str, Any]) -> Server:
-    role = node_status.get("role")
-    if role not in ("primary", "standby"):
-        return Server(member, error=str(node_status.get("error", role)))
-    streaming, paused = bool(node_status.get("streaming")), bool(node_status.get("paused"))
-    return Server(member, role, node_status.get("timeline") or 0, int(streaming), paused)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from kube_flask.base.shell import Shell
+from kube_flask.chaos.events import Sample, dump
 from kube_flask.chaos.experiment import Experiment, FaultStep
 from kube_flask.chaos.faults.pods import PROCESSES, SIGNAL
 from kube_flask.chaos.kube import Kube, NodeInfo, PodInfo
@@ -64,14 +65,15 @@ class DryRunCluster(CommandRunner, Kube):
             {"metadata": {"name": f"SHELL-ON-{node}"}, "spec": {"nodeName": node}, "status": ready}
             for node in self._instances
         ]
-        nodes = [{"name": member, "role": "standby", "streaming": True} for member in members]
-        nodes[0]["role"] = "primary"
+        samples = [Sample(member, 0, 0, "standby", streaming=1) for member in members]
+        samples[0] = replace(samples[0], role="primary")
         self._answers = {
             PROCESSES: "\n".join(f"{a} {b} {c}) S {d} {'0 ' * 17}{a}000 0|{e}" for a, b, c, d, e in EXAMPLES),
             SIGNAL: "sent 102",
             WAS_CUT: "cut",
             f"={SHELL_DAEMONSET},": json.dumps({"items": shells}),
-            "ha status": json.dumps({"nodes": nodes, "why": []}),
+            "clients_in_pod sample": "\n".join(json.dumps(dump(sample)) for sample in samples),
+            "ha status": json.dumps({"nodes": [{"name": member} for member in members], "why": []}),
         }
         """Canned output of commands other than gcloud, keyed by a substring of the command."""
 

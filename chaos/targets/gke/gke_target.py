@@ -27,7 +27,7 @@ from kube_flask.base import paths
 from kube_flask.base.shell import Shell, StepFailed
 from kube_flask.chaos.clients.postgres import Login
 from kube_flask.chaos.deadlines import DEADLINES
-from kube_flask.chaos.events import Present, parse
+from kube_flask.chaos.events import Present, Sample, parse
 from kube_flask.chaos.experiment import Experiment
 from kube_flask.chaos.faults.control import Control, FaultError
 from kube_flask.chaos.faults.heal import heal_all
@@ -204,8 +204,22 @@ class GkeTarget(KubernetesTarget):
         return lambda argv: into_pod(self._settings, member, *argv, stdin="").words
 
     def servers(self) -> Sequence[health.Server]:
-        """Return each instance's state as its agent reports it. Raises TargetError."""
-        return health.servers_in(self._status(), self.facts().members)
+        """Query each instance's role from the clients' pod. Raises TargetError.
+
+        `ha status` would not do: an earlier fault may have paused an agent, or cut off the pod that runs the command.
+        """
+        with kube_errors_as():
+            addresses = {pod.name: (pod.ip, PORT) for pod in self._kube.pods("postgres") if pod.ip}
+        output = self._tool.run(inside(self._settings, "sample", stdin=json.dumps(addresses)), STATUS_S)
+        events = (parse(json.loads(line)) for line in output.splitlines())
+        found = {
+            event.member: health.Server(
+                event.member, event.role, event.timeline, event.streaming, error=event.error
+            )
+            for event in events
+            if isinstance(event, Sample)
+        }
+        return [found.get(name, health.Server(name, error="no address")) for name in self.facts().members]
 
     def _status(self) -> str:
         """Return the output of `ha status` from the first instance that answers. Raises TargetError."""

@@ -17,7 +17,7 @@ from kube_flask.chaos.target import TargetError
 from kube_flask.chaos.targets.gke.clients import collected, offset_of
 from kube_flask.chaos.targets.gke.gke_target import clients_node, helpers, job, packed
 from kube_flask.chaos.targets.gke.nodes import Command, VirtualMachine, instances_in, into_pod, shells_in
-from kube_flask.chaos.targets.health import Server, servers_in
+from kube_flask.chaos.targets.health import Server
 from kube_flask.chaos.targets.kubernetes import Snapshot, aim
 from kube_flask.gke.settings import GkeSettings
 from kube_flask.gke.tests.examples import SETTINGS
@@ -71,22 +71,6 @@ def test_no_free_node_for_the_clients_is_an_error() -> None:
 )
 def test_which_nodes_a_fault_hits(aims_at: str, on: str, nodes: list[str]) -> None:
     assert SEEN.hit(aims_at, aim(SEEN, aims_at, on)) == nodes
-
-
-def test_instance_states_are_parsed_from_ha_status() -> None:
-    accounts = [
-        {"name": "p-0", "role": "primary", "timeline": 3},
-        {"name": "p-1", "role": "standby", "timeline": 3, "streaming": True},
-        {"name": "p-2", "error": "no answer in 2 s"},
-    ]
-    assert servers_in(json.dumps({"nodes": accounts}), ("p-0", "p-1", "p-2", "p-3")) == [
-        Server("p-0", "primary", 3, 0),
-        Server("p-1", "standby", 3, 1),
-        Server("p-2", error="no answer in 2 s"),
-        Server("p-3", error="None"),
-    ]
-    with pytest.raises(TargetError, match="`ha status` printed 'no such file'"):
-        servers_in("no such file\n", ("p-0",))
 
 
 def test_clock_offset_comes_from_the_shortest_round_trip() -> None:

@@ -77,6 +77,7 @@ class Target(GkeTarget):
 @pytest.fixture
 def target(postgres: Postgres, passwords: Path, hurried: None, monkeypatch: pytest.MonkeyPatch) -> Target:
     monkeypatch.setattr(Target, "port", postgres.endpoint.port)
+    monkeypatch.setattr("kube_flask.chaos.targets.gke.gke_target.PORT", postgres.endpoint.port)
     monkeypatch.setattr("kube_flask.chaos.targets.gke.gke_target.clock_offset", lambda settings: MOVED)
     todo = replace(postgres, login=replace(postgres.login, database="todo"))
     todo.query("CREATE TABLE IF NOT EXISTS todos (title text)")
@@ -116,6 +117,19 @@ def test_run_is_checked_with_the_history_of_the_in_cluster_clients(target: Targe
 def test_a_fault_that_would_hit_the_clients_is_refused(target: Target) -> None:
     with target, pytest.raises(TargetError, match=r"The clients run on .* would hit it"):
         target.fault("node-killed", target.clients_on)
+
+
+@pytest.mark.full
+def test_the_primary_is_found_although_no_agent_answers(
+    target: Target, silent: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = cast(Cluster, target._tool)
+    cluster._answers["ha status"] = ""
+    assert target.fault("postmaster-killed", "primary").on == MEMBER
+    monkeypatch.setattr("kube_flask.chaos.targets.gke.gke_target.PORT", silent)
+    assert [server.role for server in target.servers()] == ["silent"]
+    cluster._pods = [replace(pod, ip="") for pod in cluster._pods]
+    assert [server.error for server in target.servers()] == ["no address"]
 
 
 def test_second_concurrent_run_is_rejected(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
