@@ -11,9 +11,9 @@ arm() {
   systemd-run --quiet --collect --on-active="$after" --timer-property=AccuracySec=10ms --unit="$name" /bin/sh "$file" "$@"
 }
 
-# Cancels an undo timer, which may have fired already. $1: the timer's name.
+# Cancels a timer, and stops its script if that has started. $1: the timer's name.
 disarm() {
-  systemctl stop "$1.timer" 2>/dev/null; rm -f "/run/$1.sh"
+  systemctl stop "$1.timer" "$1.service" 2>/dev/null; rm -f "/run/$1.sh"
 }
 
 # Lists the processes of the pod $1. Finds each container's PID 1 by its HOSTNAME (PostgreSQL overwrites its own

@@ -38,21 +38,21 @@ class TimedCut(PacketsDropped):
             return time.monotonic()
         cut = TIMED_CUT, self._chain, self._rules_text(place), f"{self._hold_s:g}"
         before = time.monotonic()
-        try:
-            self.control.sh(self.on, ARM, f"{START_S:g}", self._chain, *cut)
-        finally:
-            # The timer may be armed although the command failed, and a heal must not overtake it.
-            time.sleep(START_S)
+        # The timer may be armed even if the command fails.
         self._is_armed = True
+        self.control.sh(self.on, ARM, f"{START_S:g}", self._chain, *cut)
+        time.sleep(START_S)
         return before + START_S
 
     def heal(self) -> None:
         """End the cut if the node has not done so. Raises FaultError, also if the node never was cut off."""
-        super().heal()
+        was_cut = True
         if self._is_armed and self.control.nodes.states().get(self.on) == RUNNING:
-            was_cut = self.control.sh(self.on, DISARM + WAS_CUT, self._chain)
-            self._is_armed = False
-            if not was_cut:
-                raise FaultError(
-                    f"{self.on} was never cut off; see `journalctl --unit={self._chain}` on the node."
-                )
+            # Stop the node's script first. It removes the chains at about this time, and two removals would collide.
+            was_cut = "cut" in self.control.sh(self.on, DISARM + REMOVE_CHAINS + WAS_CUT, self._chain)
+        self._is_armed = False
+        super().heal()
+        if not was_cut:
+            raise FaultError(
+                f"{self.on} was never cut off; see `journalctl --unit={self._chain}` on the node."
+            )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import time
 from collections.abc import Sequence
 from functools import partial
@@ -18,8 +19,12 @@ from kube_flask.chaos.targets.gke.nodes import KINDS
 from kube_flask.chaos.targets.gke.timed_cut import TimedCut
 
 SYSTEMD_RUN = """#!/bin/sh
-while [ "$1" != /bin/sh ]; do case $1 in --on-active=*) after=${1#*=} ;; esac; shift; done
-(sleep "$after"; "$@") > /dev/null 2>&1 < /dev/null &
+while [ "$1" != /bin/sh ]; do case $1 in --on-active=*) after=${1#*=} ;; --unit=*) unit=${1#*=} ;; esac; shift; done
+setsid sh -c 'sleep "$0"; exec "$@"' "$after" "$@" > /dev/null 2>&1 < /dev/null &
+echo $! > "${0%/*}/$unit.service"
+"""
+SYSTEMCTL = """#!/bin/sh
+for unit; do [ ! -e "${0%/*}/$unit" ] || kill -s KILL -- "-$(cat "${0%/*}/$unit")"; done
 """
 pytestmark = [as_root, pytest.mark.full]
 
@@ -29,7 +34,7 @@ class Node:
 
     def __init__(self, shell: LocalShell, folder: Path) -> None:
         self.shell, self._folder, self.commands = shell, folder, 0
-        for name, text in (("systemd-run", SYSTEMD_RUN), ("systemctl", "#!/bin/sh\n")):
+        for name, text in (("systemd-run", SYSTEMD_RUN), ("systemctl", SYSTEMCTL)):
             (folder / name).write_text(text)
             (folder / name).chmod(0o755)
 
@@ -72,6 +77,8 @@ def test_a_heal_ends_a_cut_that_no_timer_has_ended(node: Node, hold_s: float) ->
     eventually(node.is_cut)
     cut.heal()
     assert not node.is_cut()
+    # A script that still ran would change the chains at the same time as a heal.
+    eventually(lambda: subprocess.run(["pgrep", "--full", cut._chain]).returncode == 1)
 
 
 def test_a_cut_that_the_node_could_not_make_is_an_error(node: Node) -> None:
