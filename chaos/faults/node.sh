@@ -84,6 +84,13 @@ hog() {
   done
 }
 
+# Runs the script $1 with the further arguments in a cgroup of its own. The script comes from stdin, because systemd
+# would expand the variables in an argument.
+in_own_cgroup() {
+  script=$1; shift
+  printf '%s\n' "$script" | systemd-run --quiet --collect --scope /bin/sh -s "$@"
+}
+
 hog_end() {
   if rm /run/kube-flask-chaos-hog 2>/dev/null; then echo "hog /run/kube-flask-chaos-hog"; fi
 }

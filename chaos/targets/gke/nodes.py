@@ -15,10 +15,10 @@ from functools import partial
 from typing import NoReturn, cast
 
 from kube_flask.base.kubectl import EXEC_EXIT_NOTICE, Kubectl
-from kube_flask.chaos.faults.control import RUN_S, RUNNING, ClusterFault, FaultError
+from kube_flask.chaos.faults.control import RUN_S, RUNNING, ClusterFault, FaultError, injection_time, script
 from kube_flask.chaos.faults.kinds import DROP_RULES, FaultKind
 from kube_flask.chaos.faults.kinds import KINDS as ALL
-from kube_flask.chaos.faults.nodes import wait_ready
+from kube_flask.chaos.faults.nodes import HOG, HOG_S, CpuHog, wait_ready
 from kube_flask.chaos.kube import COMPONENT
 from kube_flask.chaos.target import wait_until
 from kube_flask.chaos.targets.gke.timed_cut import TimedCut
@@ -276,6 +276,15 @@ class NodeReset(ClusterFault):
         self.control.nodes.start(self.on)
 
 
+class NodeBusy(CpuHog):
+    """Busy loops outside the privileged pod's cgroup, whose tiny CPU weight would let them delay no other pod."""
+
+    def inject(self) -> float:
+        """Start the loops. Raises FaultError."""
+        before = time.monotonic()
+        return injection_time(self.control.sh(self.on, script("in_own_cgroup"), HOG, str(HOG_S)), before)
+
+
 class NodeRecreated(ClusterFault):
     """A fault in which the instance group recreates a node under the same name, with an empty boot disk."""
 
@@ -311,6 +320,7 @@ KINDS: Mapping[str, FaultKind] = {
         name: replace(ALL[name], make=partial(TimedCut, places=DROP_RULES[f"cut {how}"], isolating=True))
         for name, how in (("node-cut", "both"), ("node-deaf", "incoming"), ("node-mute", "outgoing"))
     },
+    "cpu-hog": replace(ALL["cpu-hog"], make=NodeBusy),
     "node-killed": replace(ALL["node-killed"], make=NodeReset, summary="the node's VM is reset"),
     "node-recreated": FaultKind(
         "node-recreated",

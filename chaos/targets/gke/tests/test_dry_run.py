@@ -63,6 +63,7 @@ def called(capsys: Out, *words: str) -> tuple[int, str]:
                 " -- python3 -c ",
             ],
         ),
+        ("node-busy", ["--scope /bin/sh -s", "kube-flask-chaos-hog"]),
         ("drain", ["cordon NODE-OF-POSTGRES-0", "/pods/postgres-0/eviction", "uncordon NODE-OF-POSTGRES-0"]),
         (
             "primary-cut-from-standbys",
