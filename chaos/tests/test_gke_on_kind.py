@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +45,8 @@ RUN_S = 900
 LATE_S = 60
 BOOT_S = 20
 LONGEST_STEADY_S = 30
+LONGEST_FAULTS_S = 120
+LONGEST_GAP_S = 60
 BALLAST = "gke-capacity"
 """The namespace of the pods that fill the nodes."""
 GCLOUD = """#!/bin/sh
@@ -51,10 +54,12 @@ case "$*" in
 "container clusters list "*) echo '{clusters}' ;;
 "container clusters get-credentials "*) cp {kubeconfig} "$KUBECONFIG" ;;
 "compute instances list "*) echo '{instances}' ;;
-"compute instances reset "*) docker kill "$4" && {{ (sleep {boot_s}; docker start "$4") > /dev/null 2>&1 & }} ;;
+"compute instances reset "*) docker kill "$4" && {{ (sleep {boot_s}; {start} "$4") > /dev/null 2>&1 & }} ;;
 *) echo "ERROR: no answer to gcloud $*" >&2; exit 1 ;;
 esac
 """
+START = "import sys, kube_flask.chaos.faults.kind_nodes as k; k.DockerNodes(sys.argv[1]).start(sys.argv[2])"
+"""Starts a node with its former address, which `docker start` does not ensure."""
 Environment = dict[str, str]
 pytestmark = pytest.mark.full
 
@@ -138,21 +143,25 @@ def kind() -> Iterator[Settings]:
     # On GKE the clients' node has its own cores. Here it shares them with the servers, and a kernel with real-time
     # group scheduling refuses SCHED_RR in containers. Without more CPU weight, a failover makes the clients late.
     subprocess.run(["docker", "update", f"--cpu-shares={64 * 1024}", settings.nodes[0]], check=True)
-    fill_nodes(settings, image)
-    yield settings
-    kubectl(settings, "delete", "namespace", BALLAST)
-    subprocess.run(["docker", "update", "--cpu-shares=1024", settings.nodes[0]], check=True)
+    with ExitStack() as undo:
+        undo.callback(
+            subprocess.run, ["docker", "update", "--cpu-shares=1024", settings.nodes[0]], check=True
+        )
+        undo.callback(kubectl, settings, "delete", "namespace", BALLAST, "--ignore-not-found")
+        fill_nodes(settings, image)
+        yield settings
 
 
 @pytest.fixture
-def cloud(kind: Settings, tmp_path: Path) -> Environment:
+def cloud(kind: Settings, tmp_path: Path) -> Iterator[Environment]:
     """The environment of a user with access to the cluster: gcloud is on PATH, and nothing is cached yet."""
     instances = [{"name": name, "status": "RUNNING", "zone": "z"} for name in kind.workload_nodes]
     kubeconfig = tmp_path / "kubeconfig"
     kubeconfig.write_text(kind.kubeconfig.read_text().replace(kind.context, SETTINGS.context))
     [(_, clusters)] = listed(**OURS)
+    start = shlex.join([sys.executable, "-c", START, kind.name])
     script = GCLOUD.format(
-        clusters=clusters, kubeconfig=kubeconfig, instances=json.dumps(instances), boot_s=BOOT_S
+        clusters=clusters, kubeconfig=kubeconfig, instances=json.dumps(instances), boot_s=BOOT_S, start=start
     )
     programs = tmp_path / "bin"
     programs.mkdir()
@@ -160,7 +169,11 @@ def cloud(kind: Settings, tmp_path: Path) -> Environment:
         (programs / name).write_text(script)
         (programs / name).chmod(0o755)
     path = f"{programs}:{os.environ['PATH']}"
-    return {**os.environ, "PATH": path, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    environment = {**os.environ, "PATH": path, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    yield environment
+    # The Job of a run that was killed would fail all further tests.
+    if ours(kind):
+        called(environment, "heal")
 
 
 def words(*arguments: str) -> list[str]:
@@ -175,16 +188,19 @@ def called(cloud: Environment, *arguments: str) -> tuple[int, str]:
 
 
 def experiment(folder: Path, original: Experiment) -> str:
-    """Write a variant with fewer clients, a short steady phase, and bounds loose enough for a slow machine."""
-    variant = Experiment.model_dump(original.slowed(SHARE), mode="json") | {
+    """Write a variant with fewer clients, short phases, and bounds loose enough for a slow machine."""
+    variant = original.slowed(SHARE).adjusted(None, LONGEST_GAP_S).model_dump(mode="json") | {
         "name": f"gke-{original.name}",
         "steady_s": min(original.steady_s, LONGEST_STEADY_S),
         "targets": {},
     }
-    if original.faults:
-        variant["bounds"] |= {"write_gap": 60, "redundancy": 240}
-    (folder / "experiment.yaml").write_text(yaml.safe_dump(variant))
-    return str(folder / "experiment.yaml")
+    end_s = max((step.after_s + step.hold_s for step in original.faults), default=0)
+    if end_s > LONGEST_FAULTS_S:
+        for step in variant["faults"]:
+            step.update({key: step[key] * LONGEST_FAULTS_S / end_s for key in ("after_s", "hold_s")})
+    path = folder / f"{variant['name']}.yaml"
+    path.write_text(yaml.safe_dump(variant))
+    return str(path)
 
 
 def on_nodes(kind: Settings, script: str) -> str:
@@ -237,7 +253,8 @@ def test_node_heals_itself_after_the_chaos_process_dies_and_heal_removes_the_res
     cut = FaultStep(kind="link-cut", on="primary<>candidate", hold_s=110)
     path = experiment(tmp_path, load("pod-lost").with_faults([cut], "orphaned"))
     with subprocess.Popen(words("run", path, "--yes"), cwd=ROOT, env=cloud) as runner:
-        wait_for(lambda: "KF-CHAOS" in chains(kind), RUN_S)
+        wait_for(lambda: runner.poll() is not None or "KF-CHAOS" in chains(kind), RUN_S)
+        assert runner.poll() is None, "the run ended before its fault"
         broken = time.monotonic()
         runner.send_signal(signal.SIGKILL)
     assert "job.batch/kube-flask-chaos" in ours(kind)
