@@ -28,10 +28,11 @@ def release_in(
     local: LocalChart | None = None,
 ) -> Release:
     """Return the release that the files describe. The other arguments are the options. Raises UsageError."""
-    documents, advice = _documents(files)
-    objects = [one for one in documents if is_object(one)]
-    layers = [one for one in documents if not is_object(one)]
-    origin = ", ".join(map(str, files))
+    by_file, advice = _documents(files)
+    objects = [one for _, one in by_file if is_object(one)]
+    layers = [one for _, one in by_file if not is_object(one)]
+    with_values = [file for file, one in by_file if not is_object(one)]
+    origin = ", ".join(map(str, dict.fromkeys(file for file, _ in by_file) or files))
     declared = list(declared_releases(objects))
     rendered = workloads.releases(objects)
     if not declared and not rendered:
@@ -61,9 +62,14 @@ def release_in(
             f"{origin}: has no values of Bitnami's postgresql-ha chart; add its parent chart's values.yaml, name their "
             f"place with --key (`{TOP}` for the top), or {LIVE}"
         )
-    with_values = [file for file in files if not all(map(is_object, read_documents(file)))]
+    notes = [f"Not read, so the settings lack whatever it changes in the release: {one}." for one in advice]
+    if rendered and declared:
+        notes.append("The rendered objects were not read. The settings come from the declared values alone.")
+    elif rendered and layers:
+        notes.append("The values files were not read. The settings come from the rendered objects alone.")
     return replace(
         found[0],
+        notes=(*notes, *found[0].notes),
         name=name or found[0].name,
         namespace=namespace or found[0].namespace,
         values_file=with_values[-1] if with_values else None,
@@ -72,7 +78,7 @@ def release_in(
 
 def values_in(files: Sequence[Path], name: str, fetch: Fetch) -> dict[Any, Any]:
     """Return all values with which Argo CD or Flux renders the release. Raises UsageError."""
-    documents, _ = _documents(files)
+    documents = [one for _, one in _documents(files)[0]]
     layers = [one for one in documents if not is_object(one)]
     declared = list(declared_releases([one for one in documents if is_object(one)]))
     declared = [one for one in declared if one.name == name] or declared
@@ -83,8 +89,8 @@ def values_in(files: Sequence[Path], name: str, fetch: Fetch) -> dict[Any, Any]:
     return flux_values(found, fetch) if found.kind == FLUX else merged(*layers, found.values)
 
 
-def _documents(files: Sequence[Path]) -> tuple[list[Mapping[Any, Any]], list[str]]:
-    """Return the documents that can describe a release, and an error message for each one of another tool."""
+def _documents(files: Sequence[Path]) -> tuple[list[tuple[Path, Mapping[Any, Any]]], list[str]]:
+    """Return the documents that can describe a release with their files, and a message for each of another tool."""
     documents, messages = [], []
     for file in files:
         if advice := advice_for_file(file):
@@ -93,7 +99,7 @@ def _documents(files: Sequence[Path]) -> tuple[list[Mapping[Any, Any]], list[str
             if advice := advice_for_document(one):
                 messages.append(f"{file}: {advice}")
             else:
-                documents.append(one)
+                documents.append((file, one))
     return documents, messages
 
 
@@ -121,7 +127,8 @@ def _release(
     """Return the release of postgresql-ha that is, or is part of, the declared one."""
     is_chart = declared.chart.rpartition("/")[2] == CHART
     # Values files do not say to which of several releases they belong.
-    values = merged(*(layers if is_alone or is_chart or declared.files else ()), declared.values)
+    takes_layers = is_alone or is_chart or bool(declared.files)
+    values = merged(*(layers if takes_layers else ()), declared.values)
     dependencies = [one for one in items(at(chart, "dependencies")) if at(one, "name") == CHART]
     versions = {text(one.get("alias") or CHART): text(one.get("version")) for one in dependencies}
     if key is None:
@@ -156,12 +163,26 @@ def _release(
         chart_name=key.rpartition(".")[2] or CHART,
         version=versions.get(key, "") if key else own_version or (declared.version if is_chart else ""),
         declared=declared if declared.kind else None,
-        notes=_notes(declared, is_subchart=bool(key), has_defaults=bool(versions)),
+        notes=_notes(
+            declared,
+            is_subchart=bool(key),
+            has_defaults=bool(versions),
+            ignores_files=bool(layers) and not takes_layers,
+        ),
     )
 
 
-def _notes(declared: Declared, *, is_subchart: bool, has_defaults: bool) -> tuple[str, ...]:
+def _notes(
+    declared: Declared, *, is_subchart: bool, has_defaults: bool, ignores_files: bool
+) -> tuple[str, ...]:
     notes = [f"The Secret {one} holds more values, which were not read." for one in declared.secrets]
+    if ignores_files:
+        notes.append("The values files were not read, because the release is one of several and names none.")
+    if declared.spec.get("postRenderers"):
+        notes.append(
+            "The postRenderers were not read, so the settings lack what they change. From step 1, they also apply to "
+            "kube-flask's objects, unless their targets have names."
+        )
     if is_subchart and not has_defaults:
         notes.append(
             "The parent chart's own values.yaml may set the user, the database and more. Name that chart with "

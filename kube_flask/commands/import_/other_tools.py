@@ -11,6 +11,7 @@ from kube_flask.commands.import_.values import at, items
 __all__ = ["LIVE", "advice_for_document", "advice_for_file"]
 
 LIVE = "read the running release with --release NAME --namespace NAMESPACE and no file"
+FLEET_VALUES = ("values", "valuesFiles", "valuesFrom")
 
 
 def advice_for_file(file: Path) -> str:
@@ -26,7 +27,7 @@ def advice_for_document(document: Mapping[Any, Any]) -> str:
         return f"is an ApplicationSet; pass the Application that it generates, or {LIVE}"
     if document.get("kind") == "HelmChart":
         return f"is a HelmChart; pass the output of `helm template`, or {LIVE}"
-    if at(document, "helm.chart") and at(document, "helm.values"):
+    if at(document, "helm.chart") and any(at(document, f"helm.{key}") for key in FLEET_VALUES):
         return f"is a Fleet bundle; {LIVE}"
     if any(at(one, "chart") for one in items(document.get("releases"))):
         return f"is a helmfile; pass the output of `helmfile template`, or {LIVE}"

@@ -33,6 +33,7 @@ def files(folder, *texts):
         (OBJECT.format("HelmChart"), "helm template"),
         (OBJECT.format("Release"), r"in its objects \(Release\)"),
         ("releases: [{name: crm, chart: bitnami/postgresql-ha}]", "helmfile template"),
+        ("helm: {chart: postgresql-ha, valuesFiles: [values.yaml]}", "Fleet bundle"),
         ("{kind: Kustomization, helmCharts: [{name: postgresql-ha}]}", "kustomize build"),
     ],
 )
@@ -42,9 +43,48 @@ def test_values_do_not_hide_a_document_that_is_not_read(tmp_path, other, advice)
 
 
 def test_other_objects_may_accompany_a_declared_release(tmp_path):
-    declared = yaml.safe_load(OBJECT.format("HelmRelease")) | {"spec": {"values": yaml.safe_load(VALUES)}}
     others = (OBJECT.format(kind) for kind in ("ApplicationSet", "Namespace"))
-    assert release_in(files(tmp_path, yaml.safe_dump(declared), *others)).user == "crm"
+    assert release_in(files(tmp_path, declared("HelmRelease", FLUX), *others)).user == "crm"
+
+
+def declared(kind, spec):
+    return yaml.safe_dump(yaml.safe_load(OBJECT.format(kind)) | {"spec": spec})
+
+
+FLUX = {"values": yaml.safe_load(VALUES)}
+TWO_SOURCES = {"sources": [{"path": "db", "helm": {"values": VALUES}}, {"path": "manifests"}]}
+KUSTOMIZATION = "{kind: Kustomization, patches: [{target: {kind: HelmRelease}, patch: '[]'}]}"
+RENDERED = """
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: old-postgresql, labels: {helm.sh/chart: postgresql-ha-16.0.0}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("texts", "note"),
+    [
+        ([declared("HelmRelease", FLUX), KUSTOMIZATION], "1.yaml: is a Kustomization"),
+        ([declared("HelmRelease", FLUX), OBJECT.format("ApplicationSet")], "1.yaml: is an ApplicationSet"),
+        ([declared("HelmRelease", FLUX), RENDERED], "The rendered objects were not read"),
+        ([declared("HelmRelease", FLUX | {"postRenderers": [{}]})], "The postRenderers were not read"),
+        ([declared("Application", TWO_SOURCES), VALUES], "The values files were not read"),
+        ([RENDERED, VALUES], "The values files were not read"),
+        ([RENDERED, KUSTOMIZATION], "1.yaml: is a Kustomization"),
+    ],
+)
+def test_what_is_ignored_beside_a_release_is_named(tmp_path, texts, note):
+    assert note in release_in(files(tmp_path, *texts)).notes[0]
+
+
+def test_nothing_is_named_if_everything_is_read(tmp_path):
+    assert release_in(files(tmp_path, declared("HelmRelease", FLUX), VALUES)).notes == ()
+
+
+def test_another_tools_file_is_neither_called_read_nor_edited_by_the_steps(tmp_path):
+    _, values, other = paths = files(tmp_path, declared("HelmRelease", FLUX), VALUES, KUSTOMIZATION)
+    found = release_in(paths)
+    assert (found.values_file, str(other) in found.origin) == (values, False)
 
 
 def expression(operator, *values):
@@ -75,15 +115,34 @@ def test_which_terms_repel_a_pod(term, is_repelled):
     old = release(
         {"postgresql": {"affinity": {"podAntiAffinity": {REQUIRED: [{"topologyKey": HOST} | term]}}}}
     )
-    new = {
-        "kind": "Deployment",
-        "metadata": {"name": "new"},
-        "spec": {"template": {"metadata": {"labels": {"team": "sales"}}}},
-    }
-    assert bool(list(repelled(old, [new]))) is is_repelled
+    assert bool(list(repelled(old, [NEW]))) is is_repelled
 
 
 OWN_RULE = {"podAntiAffinity": {REQUIRED: [{"topologyKey": HOST} | expression("Exists")]}}
+NEW = {
+    "kind": "Deployment",
+    "metadata": {"name": "new"},
+    "spec": {"template": {"metadata": {"labels": {"team": "sales"}}}},
+}
+LABEL = ", or keep the label team out of the settings until after step 4."
+
+
+@pytest.mark.parametrize(
+    ("values", "ends"),
+    [
+        ({"postgresql": {"affinity": OWN_RULE, "podLabels": {"team": "sales"}}}, [LABEL]),
+        ({"pgpool": {"affinity": OWN_RULE}, "commonLabels": {"team": "sales"}}, [LABEL]),
+        ({"pgpool": {"affinity": OWN_RULE}}, ["until two are free."]),
+        ({"postgresql": {"affinity": OWN_RULE}}, ["add nodes elsewhere."]),
+        ({"witness": {"affinity": OWN_RULE, "create": True}}, ["add nodes elsewhere."]),
+        ({"witness": {"affinity": OWN_RULE}}, []),
+        ({"pgpool": {"affinity": '{{ include "shop.affinity" . }}'}}, ["to check that."]),
+        ({"pgpool": {"affinity": "podAffinity: {}"}}, []),
+    ],
+)
+def test_the_advice_is_one_that_frees_a_node(values, ends):
+    checks = list(repelled(release(values), [NEW]))
+    assert [check[-len(end) :] for check, end in zip(checks, ends, strict=True)] == ends
 
 
 @pytest.mark.full
