@@ -2,4 +2,4 @@
 
 __all__ = ["NEWEST", "OLDEST"]
 
-OLDEST, NEWEST = 33, 37
+OLDEST, NEWEST = 33, 38

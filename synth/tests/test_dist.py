@@ -24,7 +24,7 @@ DIST = ROOT / "dist"
 NAMES = sorted(path.name for path in DIST.iterdir())
 SHIPPED = {path for paths in INPUTS.values() for path in paths} | {"dist"}
 OLDEST, NEWEST = "1.33", "1.37"
-"""The oldest and newest supported Kubernetes versions."""
+"""The oldest supported Kubernetes version, and the newest for which kubernetes-validate has schemas."""
 # Cache the schemas: they are large and would be read again for each object.
 kubernetes_validate.utils.schema_contents = cache(kubernetes_validate.utils.schema_contents)
 

@@ -72,8 +72,8 @@ def test_a_suitable_cluster_has_no_problem(changes):
 @pytest.mark.parametrize(
     ("changes", "words", "is_note"),
     [
-        ({"version": "v1.32.9"}, "supports 1.33 to 1.37", False),
-        ({"version": "v1.38.0"}, "supports 1.33 to 1.37", True),
+        ({"version": "v1.32.9"}, "supports 1.33 to 1.38", False),
+        ({"version": "v1.39.0"}, "supports 1.33 to 1.38", True),
         ({"nodes": [node()] * 2}, "needs 3 of the nodes and can use 2", True),
         ({"nodes": None, "classes": None}, "permission: nodes and StorageClasses", True),
         ({"classes": [storage_class("fast")]}, "storage.class_name to one of: fast", False),
