@@ -20,8 +20,8 @@ READER = "roles/artifactregistry.reader"
 REACHABLE = frozenset({"RUNNING", "RECONCILING", "DEGRADED"})
 """The cluster states in which the API server normally responds."""
 GLOBAL_CPUS = "CPUS_ALL_REGIONS"
-VOLUMES_GB = 100
-"""Total size of the three database disks and the backup disk of the preset `gke`."""
+VOLUMES_GB = 120
+"""The disks of the preset `gke`: three for the instances, one for the backups, and one during a restore test."""
 QUOTA_ADVICE = "request an increase under IAM & Admin > Quotas in the console"
 
 

@@ -71,15 +71,19 @@ def _reach(run: Run, shell: Shell, console: Console) -> bool:
         # If `up` was interrupted before it labelled the disks, only Kubernetes knows about them.
         run.query(shell, "volumes")
     except StepFailed as failure:
-        console.out(
-            f"The API server cannot be reached: {failure}",
-            "The volumes therefore cannot be marked to be retained, so GKE may delete their disks with the cluster.",
-            "If you added a load balancer, it may stay; see "
-            f"`gcloud compute forwarding-rules list --project={run.settings.project}`.",
-            sep="\n",
-        )
+        _warn_unreachable(str(failure), run.settings, console)
         return False
     return True
+
+
+def _warn_unreachable(why: str, s: GkeSettings, console: Console) -> None:
+    console.out(
+        f"The API server cannot be reached: {why}",
+        "The volumes therefore cannot be marked to be retained, so GKE may delete their disks with the cluster.",
+        "If you added a load balancer, it may stay; see "
+        f"`gcloud compute forwarding-rules list --project={s.project}`.",
+        sep="\n",
+    )
 
 
 def _report(failures: list[str], s: GkeSettings, console: Console) -> bool:
@@ -107,6 +111,8 @@ def down(
     run.query_once(shell, "cluster")
     plan.guard("", s, run.facts)
     failures = _query_the_rest(run, shell)
+    if run.facts.cluster and run.facts.cluster.status == "ERROR":
+        _warn_unreachable("the cluster is in the state ERROR", s, console)
     is_reachable = plan.is_reachable(run.facts) and _reach(run, shell, console)
     steps = [*(DOWN_IN_CLUSTER if is_reachable else ()), *DOWN]
     run.failures = failures

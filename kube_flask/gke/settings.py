@@ -43,7 +43,7 @@ class GkeSettings(Settings):
     """Create nodes without public IP addresses. They need none, because the images come from Artifact Registry."""
     own_kubectl: Path | None = None
     """A kubectl that matches the cluster's version. If None, the project's pinned kubectl is used."""
-    disk_gb: int = 25
+    disk_gb: int = 20
     """Boot disk size. Balanced disks count towards the SSD quota, which is 250 GB per region in a new project."""
     ready_timeout_s: int = 900
     """Long enough to create and attach the disks, and to roll out pgpool at 35 s per pod."""

@@ -16,6 +16,7 @@ from ha.base.settings import Secrets
 from ha.base.settings import Settings as AgentSettings
 from ha.net.certificate_reload import CERTIFICATE, KEY
 from ha.net.tls import CA_FILE, MOUNTED
+from kube_flask.gke.plan import VOLUMES_GB
 from kube_flask.gke.settings import GkeSettings
 from kube_flask.gke.tests import capacity
 from kube_flask.synth.output import write
@@ -207,6 +208,22 @@ def test_on_gke_the_pods_fit_beside_gkes_own(variant: Variant, pods: tuple[str, 
     # A node has 4 GiB of memory per core, of which GKE and Kubernetes reserve a quarter.
     cores = int(GkeSettings.machine_type.rpartition("-")[2])
     assert sum(memory_mb(requested[name]["memory"]) for name in pods) <= cores * 3 * 1024
+
+
+def test_on_gke_the_quota_check_counts_every_disk(variant: Variant) -> None:
+    platform = variant("gke")
+    claims = [
+        claim
+        for doc in platform.of_kind("StatefulSet")
+        for claim in doc["spec"]["volumeClaimTemplates"] * doc["spec"]["replicas"]
+    ]
+    jobs = (doc["spec"]["jobTemplate"]["spec"] for doc in platform.of_kind("CronJob"))
+    volumes = (volume for job in jobs for volume in job["template"]["spec"].get("volumes", ()))
+    claims += [volume["ephemeral"]["volumeClaimTemplate"] for volume in volumes if "ephemeral" in volume]
+    assert (
+        sum(memory_mb(claim["spec"]["resources"]["requests"]["storage"]) for claim in claims)
+        == VOLUMES_GB * 1024
+    )
 
 
 def test_only_local_presets_expose_the_unauthenticated_demo_app(variant: Variant) -> None:

@@ -148,6 +148,19 @@ def test_down_deletes_a_cluster_that_kubectl_cannot_reach(
     assert output.index("GKE may delete their disks") < output.index("Will be deleted")
 
 
+def test_down_warns_before_it_deletes_a_broken_cluster(
+    tools: Tools, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (listing, cluster), *rest = parts("down")
+    outside = [one for one in rest if "kubectl" not in one[0] and "get-credentials" not in one[0]]
+    assert (
+        tools.run([(listing, cluster.replace("RUNNING", "ERROR")), *outside], "down", "--yes"),
+        tools.left,
+    ) == (0, [])
+    output = capsys.readouterr().out
+    assert output.index("GKE may delete their disks") < output.index("Will be deleted")
+
+
 def test_down_deletes_nothing_if_it_cannot_tell_whose_the_cluster_is(tools: Tools) -> None:
     (listing, _), *rest = parts("down")
     assert (tools.run([(listing, "! ERROR: denied"), *rest], "down", "--yes"), tools.left) == (1, rest)
