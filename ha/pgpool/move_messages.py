@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
-__all__ = ["MessagePump", "error_fields", "error_message", "message", "row_values"]
+__all__ = ["MessagePump", "bound_values", "error_fields", "error_message", "message", "row_values"]
 
 HEADER = 5
 """The size of a message's type and length."""
@@ -38,6 +39,21 @@ def row_values(body: bytes) -> list[bytes]:
     return values
 
 
+def bound_values(body: bytes) -> list[bytes | None]:
+    """Return the values of a Bind message, as far as `body` has them whole."""
+    rest = body.split(b"\0", 2)[-1]
+    start = 2 + 2 * int.from_bytes(rest[:2])
+    values, position = list[bytes | None](), start + 2
+    for _ in range(int.from_bytes(rest[start:position])):
+        size = int.from_bytes(rest[position : position + 4], signed=True)
+        end = position + 4 + max(size, 0)
+        if end > len(rest):
+            break
+        values.append(rest[position + 4 : end] if size >= 0 else None)
+        position = end
+    return values
+
+
 class MessagePump:
     """Copies messages in one direction, and stops at those that the caller wants. Raises OSError and EOFError."""
 
@@ -63,13 +79,14 @@ class MessagePump:
             while self.rest + HEADER <= len(buffer) and buffer[self.rest] not in kinds:
                 self.rest += 1 + int.from_bytes(buffer[self.rest + 1 : self.rest + HEADER])
 
-    async def copy_rest(self) -> None:
-        """Finish the current message."""
+    async def copy_rest(self, watch: Callable[[bytes], object] = len) -> None:
+        """Finish the current message, and show each of its remaining pieces to `watch`."""
         while self.rest:
             await self._fill(1)
             chunk = self._buffer[: self.rest]
             del self._buffer[: self.rest]
             self.rest -= len(chunk)
+            watch(bytes(chunk))
             self._writer.write(chunk)
             await self._writer.drain()
 

@@ -15,9 +15,19 @@ import re
 from collections.abc import Coroutine
 
 from ha.pgpool import move_session_state as state
-from ha.pgpool.move_messages import MessagePump, error_fields, error_message, message, row_values
+from ha.pgpool.move_catalog import Catalog
+from ha.pgpool.move_code import Code, read_fragment, read_statement
+from ha.pgpool.move_messages import (
+    MessagePump,
+    bound_values,
+    error_fields,
+    error_message,
+    message,
+    row_values,
+)
 from ha.pgpool.move_relay import HEADER, Stream, pipe
-from ha.pgpool.move_session_state import NEW_CLIENT, USE_5432, Refusal
+from ha.pgpool.move_session_state import NEW_CLIENT, ONE_TRANSACTION, USE_5432, Refusal
+from ha.pgpool.move_shared_statements import ANSWERS, SharedStatements
 from ha.pgpool.pgbouncer_settings import PARTS, REPORTED
 
 __all__ = ["carry"]
@@ -30,11 +40,10 @@ RESTORE = re.compile(
     rb"((?:SET (?:%s)=E?'(?:[^']|'')*+';)*+)((?:%s)*)\0" % ("|".join(REPORTED).encode(), PART.pattern)
 )
 """The query with which PgBouncer sets a client's parameters."""
-BOUND_NAME = re.compile(rb"\0\0\0[\3-\xff]([A-Za-z_][\w$]*(?:\.[A-Za-z_][\w$]*)+)(?=[\0\xff])")
-"""A value in a Bind message that could be the name of a custom parameter."""
-MAX_BOUND_NAMES = 1000
+OVERLAP_BYTES = 1000
 CANCELED, OUTCOME_UNKNOWN = b"57014", b"08007"
 ATTEMPTS = 3
+UNKNOWN_NAME = "a parameter whose name is computed or not ASCII"
 
 
 async def carry(pgbouncer: Stream, source: Stream) -> None:
@@ -87,9 +96,14 @@ def _part_status(name: str, value: bytes) -> bytes:
     return message(b"S", b"%s\0%s\0" % (name.encode(), value))
 
 
-def _rewritten_parse(body: bytes) -> bytes:
-    name, statement, types = body.split(b"\0", 2)
-    return b"\0".join([name, state.failing_substitute(statement) or statement, types])
+def _refuse_use(ran: Code, objects: set[bytes], what: str) -> None:
+    if (name := ran.mentioned(objects)) is not None:
+        user = (
+            f'"{name.decode("ascii", errors="backslashreplace")}"'
+            if name
+            else "any statement in this database"
+        )
+        raise Refusal(f"{user} may leave {what}, which{ONE_TRANSACTION}")
 
 
 class SharedSession:
@@ -109,24 +123,24 @@ class SharedSession:
         self._restored: tuple[bytes, ...] | None = None
         """The settings that the running query of PgBouncer's own leaves."""
         self._login_role = b""
-        self._dblink_schema: bytes | None = None
-        self._names, self._bound_names = set[bytes](), set[bytes]()
-        self._may_bind_names = False
+        self._seed = b""
+        self._names = set[bytes]()
+        self._transaction = Code()
+        """What the clients have run since the last query for the state."""
+        self._catalog, self._statements = Catalog(self._ask), SharedStatements(source[1])
 
     async def copy_requests(self) -> None:
         """Copy from PgBouncer to the source. Raises OSError and EOFError."""
         while True:
-            kind, body = await self._requests.take(b"QPBESFcf")
-            if kind in b"QP":
-                self._note_statement(body)
-            elif kind == b"B" and self._may_bind_names and len(self._bound_names) < MAX_BOUND_NAMES:
-                self._bound_names.update(BOUND_NAME.findall(body))
+            kind, body = await self._requests.take(b"QPBDCESFcf")
             if kind in b"QE":
                 self._is_simple_query, self._open_copies = kind == b"Q", 0
-            if kind in b"QP" and not self._requests.rest:
-                body = self._rewritten(body) if kind == b"Q" else _rewritten_parse(body)
-            self._source.write(message(kind, body, self._requests.rest))
-            await self._requests.copy_rest()
+            if kind in b"QP":
+                await self._copy_statement(kind, body)
+            else:
+                await self._note_use(kind, body)
+                self._source.write(message(kind, body, self._requests.rest))
+                await self._requests.copy_rest()
             # During a COPY the source ignores Sync. A simple query goes on by itself afterwards.
             awaits_ready = kind in b"QSF" and self._open_copies <= 0
             if kind in b"cf":
@@ -138,14 +152,53 @@ class SharedSession:
                 self._may_send.clear()
                 await self._may_send.wait()
 
-    def _note_statement(self, text: bytes) -> None:
-        self._names |= state.custom_names(text)
-        self._may_bind_names |= b"set_config" in text.lower()
+    async def _copy_statement(self, kind: bytes, body: bytes) -> None:
+        name, text = body.split(b"\0", 2)[:2] if kind == b"P" else (b"", body)
+        is_whole = not self._requests.rest
+        has_escaped_quotes = self._statements.has_backslash_escapes and b"\\'" in text
+        code = read_fragment(text) if has_escaped_quotes else read_statement(text)
+
+        def read_on(piece: bytes) -> None:
+            nonlocal text
+            text = text[-OVERLAP_BYTES:] + piece
+            code.add(read_fragment(text))
+            if kind == b"Q":
+                self._note_run(code.bound())
+
+        if kind == b"P":
+            self._statements.note_parse(body, code, is_whole=is_whole)
+        elif is_whole:
+            body = self._rewritten(body)
+        if kind == b"Q" and not self._restored:
+            self._note_run(code.bound())
+        self._source.write(message(kind, body, self._requests.rest))
+        await self._requests.copy_rest(read_on)
+        if kind == b"P":
+            self._statements.learn_types(name)
+
+    async def _note_use(self, kind: bytes, body: bytes) -> None:
+        if kind == b"B":
+            name = body.split(b"\0", 2)[1]
+            await self._statements.check(name)
+            code = self._statements.code_of(name)
+            self._note_run(code.bound(bound_values(body)) if code.calls else code)
+        elif kind in b"DC" and body.startswith(b"S"):
+            if kind == b"D":
+                await self._statements.check(body[1:-1])
+            self._statements.note_request(body[1:-1])
+        elif kind == b"C":
+            self._statements.note_request(b"")
+
+    def _note_run(self, code: Code) -> None:
+        self._transaction.add(code)
+        if code.mentioned([b"search_path", b"set_config", b"set schema", b"set role"]):
+            self._statements.check_again()
 
     def _rewritten(self, query: bytes) -> bytes:
         if query.endswith(RESET_END):
-            self._restored = NEW_CLIENT
-            return state.completed_reset(query)
+            self._restored, self._seed = NEW_CLIENT, state.new_seed()
+            # The plans of shared statements have read their literals with the last client's settings.
+            return query.removesuffix(b"\0") + b"; DISCARD PLANS;" + self._seed + b"\0"
         if self._reported == NEW_CLIENT and (found := RESTORE.fullmatch(query)):
             parts = list(NEW_CLIENT)
             for number, value in PART.findall(found[2]):
@@ -153,14 +206,17 @@ class SharedSession:
             statements, names = state.restore_query(parts)
             self._restored, self._names = tuple(parts), self._names | names
             return found[1] + statements + b"\0"
-        if substitute := state.failing_substitute(query):
-            return substitute + b"\0"
         return state.tolerant_deallocate(query)
 
     async def copy_answers(self) -> None:
         """Copy from the source to PgBouncer. Raises Refusal, OSError and EOFError."""
         while True:
-            kind, body = await self._answers.take(b"ZEG")
+            kind, body = await self._answers.take(b"G" + ANSWERS)
+            if self._statements.is_own_answer(kind, body):
+                continue
+            if kind not in b"ZEG":
+                self._pgbouncer.write(message(kind, body, self._answers.rest))
+                continue
             if kind == b"E" and self._open_copies > 0 and error_fields(body).get(b"V") == b"ERROR":
                 # PgBouncer 1.24 would pass the connection on in the middle of one of the client's remaining rows.
                 self._has_copy_ended.clear()
@@ -178,10 +234,9 @@ class SharedSession:
 
     async def _report_state(self) -> None:
         if not self._login_role:
-            rows = await self._ask(state.AT_LOGIN)
-            [self._login_role] = [bytes.fromhex(value.decode()) for name, value in rows if name == b"role"]
-            self._names.update(*(state.custom_names(value) for name, value in rows if name == b"text"))
-            self._dblink_schema = next((value for name, value in rows if name == b"dblink"), None)
+            self._seed = state.new_seed()
+            [[role], _] = await self._ask(state.AT_LOGIN + b";" + self._seed)
+            self._login_role = bytes.fromhex(role.decode())
             parts = NEW_CLIENT
         elif self._restored:
             parts = self._restored
@@ -189,14 +244,27 @@ class SharedSession:
             # A COPY has failed before it read anything, and the client's next Sync is on its way.
             return
         else:
-            rows = await self._ask(state.state_query(self._names | self._bound_names, self._dblink_schema))
-            parts = state.text_parts(rows, self._login_role)
-            self._names |= self._bound_names & {name for name, _ in rows}
-            self._bound_names.clear()
+            parts = await self._state()
         for name, before, value in zip(PARTS, self._reported, parts, strict=True):
             if value != before:
                 self._pgbouncer.write(_part_status(name, value))
         self._reported = parts
+
+    async def _state(self) -> tuple[bytes, ...]:
+        """Return the settings that a transaction has left. Raises Refusal if it may have left anything else."""
+        ran, catalog, self._transaction = self._transaction, self._catalog, Code()
+        [[version, *drawn]] = await self._ask(state.AFTER_TRANSACTION)
+        await catalog.follow(version)
+        if ran.calls:
+            raise Refusal(UNKNOWN_NAME + ONE_TRANSACTION)
+        _refuse_use(ran, catalog.computing_names, UNKNOWN_NAME)
+        self._names |= ran.names
+        query = state.state_query(self._names | catalog.names, catalog.dblink_schema, self._seed, drawn)
+        # The row of setseed() has one column.
+        rows = [row for row in await self._ask(query) if len(row) > 1]
+        if [state.DBLINK_HIDDEN, b"hidden".hex().encode()] in rows:
+            _refuse_use(ran, await catalog.connecting(), "a connection of dblink")
+        return state.text_parts(rows, self._login_role)
 
     async def _ask(self, query: bytes) -> list[list[bytes]]:
         """Run a query of which PgBouncer sees nothing. Repeat it if a client's late cancel request has hit it."""
@@ -222,6 +290,8 @@ class SharedSession:
                 has_begun |= kind in b"CE"
             if not error:
                 return rows
+            if error[b"C"] == state.RAISED:
+                raise Refusal(error[b"M"].decode() + ONE_TRANSACTION)
             if error[b"C"] != CANCELED:
                 break
         reason = error[b"M"].decode(errors="replace")

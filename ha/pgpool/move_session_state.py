@@ -10,52 +10,60 @@ import secrets
 from collections.abc import Iterable, Mapping
 from urllib.parse import unquote_to_bytes
 
+from ha.pgpool.move_catalog import VERSION
+from ha.pgpool.move_code import custom_names
 from ha.pgpool.pgbouncer_settings import PARTS, REPORTED
 
 __all__ = [
+    "AFTER_TRANSACTION",
     "AT_LOGIN",
+    "DBLINK_HIDDEN",
     "NEW_CLIENT",
     "ONE_TRANSACTION",
+    "RAISED",
+    "SUBSTITUTE",
     "USE_5432",
     "Refusal",
-    "completed_reset",
-    "custom_names",
     "explained",
-    "failing_substitute",
+    "new_seed",
     "restore_query",
     "state_query",
     "text_parts",
     "tolerant_deallocate",
 ]
 
-ONE_TRANSACTION, USE_5432 = " cannot outlast a transaction at port 6432", "; use port 5432 for this"
+ONE_TRANSACTION = " cannot outlast a transaction at port 6432"
+USE_5432 = "; use port 5432 for this, or 5434 if 5432 does not lead to the source of the move"
 PART_BYTES = 120
 NEW_CLIENT = (b"new", *[b""] * (len(PARTS) - 1))
 """The parts for a client that has set only what every PostgreSQL reports. PgBouncer keeps that by itself."""
 REPORTED_NAMES = frozenset(name.lower().encode() for name in REPORTED)
 
-CUSTOM_NAME = (
-    r"""(?:set\s+(?:session\s+)?|(?:set_config|current_setting)\s*\(\s*e?'+)("?\w[\w$"]*(?:\.[\w$"]+)+)"""
-)
-"""No catalog lists custom parameters such as app.tenant, so their names are collected from statements and functions."""
-AT_LOGIN = f"""
-SELECT 'role', pg_catalog.encode(
+AT_LOGIN = b"""
+SELECT pg_catalog.encode(
     pg_catalog.convert_to(pg_catalog.current_setting('role'), pg_catalog.getdatabaseencoding()), 'hex')
-UNION SELECT 'dblink', extnamespace::text FROM pg_catalog.pg_extension WHERE extname = 'dblink'
-UNION SELECT 'text', found[1] FROM (
-    SELECT pg_catalog.pg_get_functiondef(oid) FROM pg_catalog.pg_proc
-    WHERE oid >= 16384 AND prokind <> 'a' AND prolang > 13
-    UNION ALL SELECT pg_catalog.concat(qual, ' ', with_check) FROM pg_catalog.pg_policies
-) AS code (text), pg_catalog.regexp_matches(text, $pattern$({CUSTOM_NAME})$pattern$, 'gi') AS found
-""".encode()
-"""The languages up to the OID 13 are `internal` and C."""
+"""
+READ_COMMITTED = b"SET TRANSACTION ISOLATION LEVEL READ COMMITTED;"
+DRAW = b"(pg_catalog.random() * 1e15)::int8"
+AFTER_TRANSACTION = READ_COMMITTED + b"SELECT coalesce(%s, 0), %s, %s" % (VERSION, DRAW, DRAW)
+"""The version of the users' code and the next two random numbers. `state_query` can be repeated with these."""
+MAX_DRAWS = 10_000_000
+FIND_SEED = b"""
+SELECT '', pg_catalog.encode('setseed(), or drawing over %d random numbers,', 'hex') WHERE NOT EXISTS (
+    SELECT FROM (SELECT pg_catalog.generate_series(0, %d)) AS draws WHERE CASE WHEN %s = %%d THEN %s = %%d END)
+""" % (MAX_DRAWS, MAX_DRAWS, DRAW, DRAW)
+"""No query shows a seed. Unless the client has set one, the next numbers are in the sequence of the tunnel's seed."""
+RAISED, DBLINK_HIDDEN = b"KF001", b"kube_flask.dblink"
 FIND_DBLINK = b"""
-DO $$ DECLARE schema text := %d::pg_catalog.oid::pg_catalog.regnamespace; found_one text; BEGIN
+DO $$ DECLARE schema text := %%d::pg_catalog.oid::pg_catalog.regnamespace; found_one text; BEGIN
     EXECUTE 'SELECT coalesce(' || schema || '.dblink_get_connections()::text, ' || schema || '.dblink_disconnect())'
     INTO found_one;
-    PERFORM pg_catalog.set_config('kube_flask.dblink', 'open', true);
-EXCEPTION WHEN connection_does_not_exist OR insufficient_privilege OR undefined_function OR syntax_error THEN END $$;
-"""
+    RAISE 'dblink_connect()' USING ERRCODE = '%s';
+EXCEPTION WHEN connection_does_not_exist THEN
+WHEN insufficient_privilege OR undefined_function OR syntax_error THEN
+    PERFORM pg_catalog.set_config('%s', 'hidden', true);
+END $$;
+""" % (RAISED, DBLINK_HIDDEN)
 """Only an attempt to close dblink's unnamed connection shows it. The last two errors follow a DROP of the extension."""
 STATE = b"""
 SELECT name, pg_catalog.encode(pg_catalog.convert_to(value, pg_catalog.getdatabaseencoding()), 'hex') FROM (
@@ -66,7 +74,6 @@ SELECT name, pg_catalog.encode(pg_catalog.convert_to(value, pg_catalog.getdataba
     UNION ALL SELECT name, pg_catalog.current_setting(name, true) FROM pg_catalog.unnest('{%s}'::text[]) AS name
     UNION ALL SELECT '', 'an advisory lock' FROM pg_catalog.pg_locks
     WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()
-    UNION ALL SELECT '', 'dblink_connect()' WHERE pg_catalog.current_setting('kube_flask.dblink', true) = 'open'
     UNION ALL SELECT '', 'LISTEN' FROM pg_catalog.pg_listening_channels()
     UNION ALL SELECT '', 'PREPARE' FROM pg_catalog.pg_prepared_statements WHERE from_sql
     UNION ALL SELECT '', 'a cursor' FROM pg_catalog.pg_cursors WHERE is_holdable
@@ -74,34 +81,25 @@ SELECT name, pg_catalog.encode(pg_catalog.convert_to(value, pg_catalog.getdataba
     WHERE refclassid = 'pg_catalog.pg_namespace'::regclass AND refobjid = pg_catalog.pg_my_temp_schema()
     UNION ALL SELECT '', 'a temporary slot' FROM pg_catalog.pg_get_replication_slots()
     WHERE temporary AND active_pid = pg_catalog.pg_backend_pid()
-) AS state (name, value) WHERE value IS NOT NULL
+) AS state (name, value) WHERE value IS NOT NULL;
 """
 """A row without a name is state that cannot go with the client."""
 DECODED = b"pg_catalog.convert_from(pg_catalog.decode('%s', 'hex'), pg_catalog.getdatabaseencoding())"
 SUBSTITUTE = b"kube_flask_refuses_"
+"""With a key of DIFFERENCES, this is a syntax error that `explained` knows."""
+DIFFERENCES = {
+    b"client_encoding": b"was prepared with another client_encoding",
+    b"standard_conforming_strings": b"was prepared with another standard_conforming_strings",
+    b"types": b"was prepared with other types for its parameters",
+    b"long": b"is too long for that until the move has switched",
+}
 
-_CUSTOM_NAME = re.compile(CUSTOM_NAME.encode(), re.IGNORECASE)
 _DEALLOCATE = re.compile(rb'\s*(deallocate\s+(?:prepare\s+)?(?!all\b)(?:\w+|"\w+"))[\s;]*\0', re.IGNORECASE)
-_INVISIBLE = re.compile(rb"\b(setseed|dblink_connect(?:_u)?)\s*\(", re.IGNORECASE)
-_NO_CODE = re.compile(rb"--[^\n]*|/\*.*?(?:\*/|\Z)|\b[eE]'(?:[^'\\]|\\.|'')*+'?|'[^']*+'?", re.DOTALL)
 _ESCAPED = re.compile(rb"[^a-z0-9_.,/: -]")
 
 
 class Refusal(Exception):
     """A session needs what the source cannot keep for it. The text is for the client."""
-
-
-def custom_names(text: bytes) -> set[bytes]:
-    """Return the custom parameters that a statement may set, except for those that PgBouncer sets."""
-    names = {name.replace(b'"', b"").lower() for name in _CUSTOM_NAME.findall(text)}
-    return {name for name in names if not name.startswith(b"kube_flask.")}
-
-
-def failing_substitute(statement: bytes) -> bytes | None:
-    """For a call whose effect on the session no query shows, return a syntax error that `explained` knows."""
-    if _INVISIBLE.search(statement) and (call := _INVISIBLE.search(_NO_CODE.sub(b" ", statement))):
-        return SUBSTITUTE + call[1].lower()
-    return None
 
 
 def tolerant_deallocate(query: bytes) -> bytes:
@@ -113,9 +111,17 @@ def tolerant_deallocate(query: bytes) -> bytes:
 
 def explained(error: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     """Return an error's fields. Its message names port 5432 if transaction pooling may be the cause."""
-    if error.get(b"C") == b"42601" and (call := re.search(SUBSTITUTE + rb"(\w+)", error[b"M"])):
-        text = b"%s() does not work at port 6432 until the move has switched%s" % (call[1], USE_5432.encode())
+    if error.get(b"C") == b"42601" and (
+        key := re.search(SUBSTITUTE + rb"(%s)" % b"|".join(DIFFERENCES), error[b"M"])
+    ):
+        text = (
+            b"the clients of port 6432 share prepared statements, and this one "
+            + DIFFERENCES[key[1]]
+            + USE_5432.encode()
+        )
         return {b"S": error[b"S"], b"V": error[b"V"], b"C": b"0A000", b"M": text}
+    if error.get(b"C") == b"0A000" and error.get(b"R") == b"RevalidateCachedQuery":
+        return {**error, b"H": b"The clients of port 6432 share prepared statements%s." % USE_5432.encode()}
     if error.get(b"C") == b"26000":
         cause = "PREPARE and the unnamed statement"
     elif error.get(b"C") == b"55000" and error.get(b"R") in (b"currval_oid", b"lastval"):
@@ -125,20 +131,22 @@ def explained(error: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     return {**error, b"M": error[b"M"] + f": {cause}{ONE_TRANSACTION}{USE_5432}".encode()}
 
 
-def completed_reset(query: bytes) -> bytes:
-    """Return PgBouncer's reset query, which then also drops what no query can show.
+def new_seed() -> bytes:
+    """Return a statement that starts a sequence of random numbers, which it repeats each time."""
+    return b"SELECT pg_catalog.setseed(%r);" % secrets.SystemRandom().uniform(-1, 1)
 
-    That is a seed that a function has set, and the literals that shared statements have read with a client's settings.
+
+def state_query(
+    names: Iterable[bytes], dblink_schema: int | None, seed: bytes, drawn: Iterable[bytes]
+) -> bytes:
+    """Return the query for `text_parts`.
+
+    `names` are custom parameters, `seed` is the last `new_seed`, and `drawn` has the numbers of AFTER_TRANSACTION.
     """
-    seed = secrets.SystemRandom().uniform(-1, 1)
-    return query.removesuffix(b"\0") + b"; DISCARD PLANS; SELECT pg_catalog.setseed(%r)\0" % seed
-
-
-def state_query(names: Iterable[bytes], dblink_schema: bytes | None) -> bytes:
-    """Return the query for `text_parts`. `names` are those of `custom_names`, and `dblink_schema` is an OID."""
-    dblink = FIND_DBLINK % int(dblink_schema) if dblink_schema else b""
-    settings = STATE % b",".join([b"role", *REPORTED_NAMES, *names])
-    return b"SET TRANSACTION ISOLATION LEVEL READ COMMITTED;" + dblink + settings
+    dblink = FIND_DBLINK % dblink_schema if dblink_schema else b""
+    settings = STATE % b",".join([b"role", DBLINK_HIDDEN, *REPORTED_NAMES, *names])
+    search = b"SET LOCAL statement_timeout = 0;" + seed + FIND_SEED % tuple(map(int, drawn))
+    return READ_COMMITTED + dblink + settings + search
 
 
 def text_parts(rows: Iterable[list[bytes]], login_role: bytes) -> tuple[bytes, ...]:
@@ -147,6 +155,7 @@ def text_parts(rows: Iterable[list[bytes]], login_role: bytes) -> tuple[bytes, .
     if b"" in settings:
         raise Refusal(settings[b""].decode() + ONE_TRANSACTION)
     role = settings.pop(b"role")
+    settings.pop(DBLINK_HIDDEN, None)
     if settings.keys() <= REPORTED_NAMES and role == login_role:
         return NEW_CLIENT
     entries = [_entry(b"+", name, value) for name, value in sorted(settings.items())]

@@ -2,6 +2,7 @@
 
 import ctypes
 import io
+import subprocess
 import threading
 from contextlib import closing
 from dataclasses import replace
@@ -18,7 +19,7 @@ from ha.tests.local_postgres import free_port, rows
 from ha.tests.waiting import until
 
 pytestmark = pytest.mark.full
-HERE, NAMES_THE_PORT = "127.0.0.1", "use port 5432"
+HERE, NAMES_THE_PORT = "127.0.0.1", "use port 5432 for this, or 5434"
 RESETS = "server_reset_query_always"
 FUNCTIONS = """
 SET ROLE shop;
@@ -26,7 +27,23 @@ CREATE FUNCTION enter(id text) RETURNS text LANGUAGE sql AS $$SELECT set_config(
 CREATE FUNCTION seed() RETURNS void LANGUAGE sql AS 'SELECT setseed(0.5)';
 CREATE FUNCTION link(name text, target text) RETURNS text LANGUAGE sql
 AS 'SELECT CASE WHEN name IS NULL THEN dblink_connect(target) ELSE dblink_connect(name, target) END';
-CREATE FUNCTION take() RETURNS bool LANGUAGE sql AS 'SELECT pg_try_advisory_lock(1)'
+CREATE FUNCTION take() RETURNS bool LANGUAGE sql AS 'SELECT pg_try_advisory_lock(1)';
+CREATE FUNCTION put(key text) RETURNS text LANGUAGE sql AS $$SELECT set_config('app.' || key, '7', false)$$;
+CREATE FUNCTION put_locally(key text) RETURNS text LANGUAGE sql AS $$SELECT set_config('app.' || key, '7', true)$$;
+CREATE PROCEDURE put_dynamically(key text) LANGUAGE plpgsql AS $$BEGIN EXECUTE format('SET app.%s = 7', key); END$$;
+CREATE FUNCTION on_visit() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN PERFORM put('visit'); RETURN NULL; END$$;
+CREATE PROCEDURE run(command text) LANGUAGE plpgsql AS 'BEGIN EXECUTE command; END';
+CREATE TABLE guests (n int PRIMARY KEY);
+CREATE TABLE visits (n int REFERENCES guests ON DELETE CASCADE);
+CREATE TRIGGER note AFTER INSERT OR DELETE ON visits EXECUTE FUNCTION on_visit();
+CREATE VIEW putting AS SELECT put('view');
+CREATE VIEW configuring AS SELECT set_config('app.' || current_user, '7', false);
+CREATE TABLE public.amounts AS SELECT 1::int AS n;
+CREATE TABLE acme.amounts AS SELECT 1::float4 AS n;
+CREATE TABLE "Acme".amounts AS SELECT 1::bigint AS n;
+RESET ROLE;
+CREATE ROLE outsider; GRANT outsider TO shop;
+REVOKE EXECUTE ON FUNCTION dblink_get_connections FROM PUBLIC; GRANT EXECUTE ON FUNCTION dblink_get_connections TO shop
 """
 
 
@@ -121,26 +138,170 @@ def test_no_reset_is_needed_after_the_switch_even_if_replication_came_first(port
     assert [value(session, "TABLE who") for session in (other, mine, other)] == ["public", "acme", "public"]
 
 
-def test_a_setting_whose_name_is_computed_reaches_no_other_client(ports):
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT set_config('app.' || 'key', '7', false)",
+        "DO 'BEGIN EXECUTE ''SET app.'' || ''key = 7''; END'",
+        "SELECT put('key')",
+        "CALL put_dynamically('key')",
+        "INSERT INTO visits VALUES (NULL)",
+        "CALL run('SET app.' || 'key = 7')",
+        "DELETE FROM guests",
+        "TABLE putting",
+        "TABLE configuring",
+        f"SELECT length('{'x' * 2_000_000}'), put('key')",
+    ],
+    ids=lambda text: text[:30],
+)
+def test_a_setting_whose_name_is_computed_is_refused(ports, statement):
     mine, other = ports.pooled(), ports.pooled()
-    rows(mine, "SELECT set_config('computed' || '.name', '7', false)")
-    assert shown(other, "computed.name") == ""
+    with pytest.raises(psycopg2.Error, match=f"name is computed.*{NAMES_THE_PORT}"):
+        rows(mine, statement)
+    assert shown(other, "app.key") == ""
 
 
-def test_a_seed_from_a_function_reaches_no_other_client(ports):
+def test_a_computed_name_in_a_prepared_statement_is_refused_unless_it_is_local(ports):
+    mine = ports.pooled()
+    parse(mine, "set", "SELECT set_config('app.' || $1, '7', $2)")
+    assert execute(mine, "set", "key", "true") == "7"
+    with pytest.raises(psycopg2.Error, match=f"name is computed.*{NAMES_THE_PORT}"):
+        execute(mine, "set", "key", "false")
+
+
+def test_a_function_that_is_newer_than_the_connection_counts(ports):
+    mine, create = (
+        ports.pooled(),
+        "CREATE OR REPLACE FUNCTION late() RETURNS text LANGUAGE sql AS $$SELECT {}$$",
+    )
+    assert value(mine, "SELECT 1") == 1
+    rows(ports.direct(), create.format("set_config('late.name', '7', false)"))
+    rows(mine, "SELECT late()")
+    assert shown(mine, "late.name") == "7"
+    rows(ports.direct(), create.format("put('key')"))
+    with pytest.raises(psycopg2.Error, match=f'"late" may leave.*{NAMES_THE_PORT}'):
+        rows(mine, "SELECT late()")
+
+
+def test_pg_dump_works(ports, servers):
+    login = f"{ports.pooled().dsn} password=secret"
+    dump = [servers.binaries / "pg_dump", "--schema-only", "--no-password", login]
+    assert (
+        "CREATE TABLE public.visits"
+        in subprocess.run(dump, check=True, stdout=subprocess.PIPE, text=True).stdout
+    )
+
+
+@pytest.mark.parametrize(
+    "statement", ["SELECT seed(), random()", "SET statement_timeout = '100ms'; SET seed = 0.5"]
+)
+def test_a_seed_is_refused_and_reaches_no_other_client(ports, statement):
     mine, other, plain = ports.pooled(), ports.pooled(), ports.direct()
-    for session in (mine, plain):
-        rows(session, "SELECT seed()")
+    with pytest.raises(psycopg2.Error, match=f"setseed.*{NAMES_THE_PORT}"):
+        rows(mine, statement)
+    rows(plain, statement)
     assert value(other, "SELECT random()") != value(plain, "SELECT random()")
 
 
+def test_random_numbers_without_a_seed_work(ports):
+    mine = ports.pooled()
+    sums = {
+        value(mine, f"SELECT sum(random()) FROM generate_series(1, {count})") for count in (1, 1, 2, 100_000)
+    }
+    assert len(sums) == 4
+
+
+def link_target(ports):
+    return f"'host={HERE} port={ports.server.port} user=shop password=secret'"
+
+
+@pytest.mark.parametrize("role", ["NONE", "outsider"])
 @pytest.mark.parametrize("name", ["NULL", "'named'"])
-def test_a_dblink_connection_from_a_function_is_refused(ports, name):
+def test_a_dblink_connection_from_a_function_is_refused(ports, name, role):
     mine, other = ports.pooled(), ports.pooled()
-    target = f"host={HERE} port={ports.server.port} user=shop password=secret"
-    with pytest.raises(psycopg2.Error, match=f"dblink_connect.*{NAMES_THE_PORT}"):
-        rows(mine, f"SELECT link({name}, '{target}')")
+    rows(mine, f"SET ROLE {role}")
+    assert value(mine, "SELECT 1") == 1
+    with pytest.raises(psycopg2.Error, match=f"dblink.*{NAMES_THE_PORT}"):
+        rows(mine, f"SELECT link({name}, {link_target(ports)})")
     assert value(other, "SELECT dblink_get_connections()") is None
+
+
+def test_dblink_is_found_in_a_schema_that_is_newer_than_the_connection(ports):
+    mine = ports.pooled()
+    assert value(mine, "SELECT 1") == 1
+    ports.server.query("ALTER EXTENSION dblink SET SCHEMA acme", "shop")
+    try:
+        with pytest.raises(psycopg2.Error, match=f"dblink_connect.*{NAMES_THE_PORT}"):
+            rows(mine, f"SELECT acme.dblink_connect({link_target(ports)})")
+    finally:
+        ports.server.query("ALTER EXTENSION dblink SET SCHEMA public", "shop")
+
+
+def test_a_dblink_connection_that_its_transaction_closes_works(ports):
+    mine = ports.pooled()
+    assert value(mine, f"SELECT dblink_connect({link_target(ports)}); SELECT dblink_disconnect()") == "OK"
+
+
+@pytest.mark.parametrize(
+    ("setting", "statement", "values", "reason"),
+    [
+        ("search_path = acme", "SELECT count(*) FROM amounts WHERE n = $1", ["1"], "other types"),
+        ("client_encoding = LATIN1", "SELECT length('é')", [], "another client_encoding"),
+        (
+            "standard_conforming_strings = off",
+            r"SELECT length('\')--')",
+            [],
+            "another standard_conforming_strings",
+        ),
+    ],
+    ids=["types", "encoding", "backslash"],
+)
+@pytest.mark.parametrize("scope", ["SET", "BEGIN; SET LOCAL"])
+def test_a_shared_statement_with_another_meaning_is_refused(ports, scope, setting, statement, values, reason):
+    first, second = ports.pooled(), ports.pooled()
+    parse(first, "shared", statement)
+    rows(second, f"{scope} {setting}")
+    parse(second, "shared", statement)
+    with pytest.raises(psycopg2.Error, match=f"{reason}.*{NAMES_THE_PORT}"):
+        execute(second, "shared", *values)
+    rows(second, "ROLLBACK")
+    assert (value(second, "SELECT 2"), execute(first, "shared", *values)) == (2, "1")
+
+
+def test_a_shared_statement_with_the_same_meaning_works(ports):
+    first, second = ports.pooled(), ports.pooled(client_encoding="LATIN1")
+    rows(second, 'SET search_path = "Acme"; SET standard_conforming_strings = off')
+    # PgBouncer keeps 200 statements on a server connection, and then closes the oldest.
+    for number in range(203):
+        parse(first, f"filler{number}", f"SELECT $1 + {number}")
+    for session in (first, second):
+        parse(session, "shared", "SELECT count(*) FROM amounts WHERE n = $1")
+    for session in (first, second, first):
+        libpq(session, "PQdescribePrepared", b"shared")
+        with pytest.raises(psycopg2.Error, match="invalid input syntax"):
+            execute(session, "shared", "no number")
+        assert execute(session, "shared", "1") == "1"
+    rows(first, "DISCARD ALL")
+    assert execute(second, "shared", "1") == "1"
+
+
+@pytest.mark.parametrize(("divisor", "expected"), [("1", [2, 2, 2, 10]), ("0", [7, 11, 11, 10])])
+def test_shared_statements_work_in_a_pipeline_also_after_an_error(ports, divisor, expected):
+    mine = ports.pooled()
+    for name, statement in (("divide", "SELECT 1 / $1"), ("add", "SELECT 1 + $1")):
+        parse(mine, name, statement)
+    library, connection = ctypes.CDLL(psycopg2._psycopg.__file__), ctypes.c_void_p(mine.pgconn_ptr)
+    library.PQgetResult.restype = ctypes.c_void_p
+    library.PQenterPipelineMode(connection)
+    for name in (b"divide", b"add", b"divide"):
+        library.PQsendQueryPrepared(
+            connection, name, 1, (ctypes.c_char_p * 1)(divisor.encode()), None, None, 0
+        )
+    library.PQpipelineSync(connection)
+    results = filter(None, (library.PQgetResult(connection) for _ in range(7)))
+    assert [library.PQresultStatus(ctypes.c_void_p(result)) for result in results] == expected
+    library.PQexitPipelineMode(connection)
+    assert execute(mine, "add", "1") == "2"
 
 
 def test_a_shared_statement_reads_its_literals_with_each_clients_settings(ports):
@@ -183,7 +344,6 @@ def test_a_setting_can_be_undone(ports, undo):
         "DECLARE mine CURSOR WITH HOLD FOR SELECT 1",
         "SET temp_buffers = 200",
         f"SET app.long = '{'x' * 6000}'",
-        "SELECT setseed(0.5)",
     ],
     ids=lambda text: text[:30],
 )
@@ -197,8 +357,6 @@ def test_state_that_cannot_stay_is_refused(ports, statement):
 
 def test_the_extended_protocol_is_refused_too(ports):
     mine = ports.pooled()
-    with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
-        parse(mine, "seed", "SELECT setseed($1)")
     parse(mine, "lock", "SELECT pg_try_advisory_lock($1)")
     with pytest.raises(psycopg2.Error, match=NAMES_THE_PORT):
         execute(mine, "lock", "1")
@@ -223,6 +381,8 @@ def test_the_use_of_a_dropped_value_names_the_port(ports):
         "PREPARE mine AS SELECT 1; DEALLOCATE mine",
         "DEALLOCATE pdo_stmt_00000001",
         "NOTIFY news",
+        "SELECT put_locally('key'), set_config('request.' || 'role', 'guest', true)",
+        "SELECT 'put(1)', $$set_config(name, value, false)$$ -- visits",
         r"SELECT E'\' setseed(1)', 'LISTEN; SET a.b = 1' -- setseed(1)",
         f"SELECT '{'x' * 3_000_000}', generate_series(1, 3)",
         "SELECT generate_series(1, 100000)",
