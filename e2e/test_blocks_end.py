@@ -85,7 +85,7 @@ def test_a_removed_pooler_is_reported_and_returns_when_no_pooler_answers(
 
 
 def test_the_agents_renew_a_removal_and_it_expires_without_them(target: KindTarget, kubectl: Kubectl) -> None:
-    pooler = target.control.kube.pods("pgpool")[0]
+    pooler = next(pod for pod in target.control.kube.pods("pgpool") if pod.is_available)
 
     def ready_condition() -> dict[str, str]:
         conditions = kubectl.get("pod", pooler.name)["status"]["conditions"]

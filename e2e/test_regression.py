@@ -99,7 +99,7 @@ def test_only_the_documented_tests_fail(
     address: str,
 ) -> None:
     primary_name = primary(target).name
-    pod = target.access.kube.pods("pgpool")[0].name
+    pod = next(pod.name for pod in target.access.kube.pods("pgpool") if pod.is_available)
     scripts = beside_primary.files(suite.scripts) if address == "6432" else {}
     # Tests that use session state still run, on port 5432, because later tests need their objects. On 6432 they would
     # do damage: once SET SESSION AUTHORIZATION has failed, a statement that should be denied empties a catalog.
