@@ -1,4 +1,4 @@
-"""Run the images' pgpool, with the agent's configuration, in front of one local server."""
+"""Run the images' pgpool, with the agent's configuration, in front of local servers."""
 
 import re
 import signal
@@ -24,9 +24,17 @@ HERE = "127.0.0.1"
 
 @contextmanager
 def local_pgpool(
-    settings: Settings, run: Path, server_port: int, passwords: Mapping[str, str]
+    settings: Settings,
+    run: Path,
+    server_port: int,
+    passwords: Mapping[str, str],
+    standby_port: int | None = None,
 ) -> Iterator[tuple[int, int]]:
-    """Yield pgpool's port and read port. `run` is the folder of a running PgBouncer, which has the certificate."""
+    """Yield pgpool's port and read port. `run` is the folder of a running PgBouncer, which has the certificate.
+
+    A standby comes first in the list of backends.
+    """
+    ports = [standby_port, server_port] if standby_port else [server_port]
     secrets = Secrets(monitor_password="secret", pcp_password="secret", read_token="secret")
     settings = replace(settings, port=free_port(), read_port=free_port(), secrets=secrets)
     config.write(settings, run, passwords)
@@ -34,21 +42,22 @@ def local_pgpool(
         "listen_addresses": f"'{HERE}'",
         "pcp_port": free_port(),
         "all_pools": "''",
-        "backend_hostname0": f"'{HERE}'",
-        "backend_port0": server_port,
+        **{f"backend_hostname{number}": f"'{HERE}'" for number in range(len(ports))},
+        **{f"backend_port{number}": port for number, port in enumerate(ports)},
         "backend_ssl": "off",
         "num_init_children": 8,
         "process_management_mode": "static",
     }
-    text = re.sub(r"(?m)^backend_\w+[1-9] = .*", "", (run / "pgpool.conf").read_text())
+    text = re.sub(rf"(?m)^backend_\w+[{len(ports)}-9] = .*", "", (run / "pgpool.conf").read_text())
     for key, value in changed.items():
         text = re.sub(rf"(?m)^{key} = .*", f"{key} = {value}", text)
     (run / "pgpool.conf").write_text(text)
-    (run / "pgpool_status").write_text("up\n")
-    gate, facts = (
-        SessionGate(settings, run),
-        PoolFacts(None, (Node("postgres-0", in_recovery=False, epoch=1),)),
+    (run / "pgpool_status").write_text("up\n" * len(ports))
+    nodes = (
+        Node(f"postgres-{number}", in_recovery=port != server_port, epoch=1)
+        for number, port in enumerate(ports)
     )
+    gate, facts = SessionGate(settings, run), PoolFacts(None, tuple(nodes))
     gate.name_primary(facts)
     gate.follow(facts, time.monotonic())
     files = "-f", run / "pgpool.conf", "-a", run / "pool_hba.conf", "-F", run / "pcp.conf"
