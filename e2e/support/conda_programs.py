@@ -22,7 +22,8 @@ def conda_programs(settings: Settings, name: str, *packages: str) -> Path:
         scratch = folder.with_name(f"{folder.name}.draft")
         shutil.rmtree(scratch, ignore_errors=True)
         create = "micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel=conda-forge"
-        folders = f"--root-prefix={scratch}", f"--prefix={scratch / 'env'}"
+        # Some packages write their folder into their scripts, which must be the final one.
+        folders = f"--root-prefix={scratch}", f"--prefix={scratch / 'env'}", f"--relocate-prefix={folder}"
         Shell(settings.logs / f"{name}.log").require_output(
             [*create, *folders, *packages], timeout_s=conda.DOWNLOAD_TIMEOUT_S
         )
