@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kube_flask.chaos.bench import chart, records, tables
-from kube_flask.chaos.bench.plan import HEADLINE, HEADLINE_RUNS, NODE_LOCAL
+from kube_flask.chaos.bench.plan import HEADLINE, HEADLINE_RUNS
 from kube_flask.chaos.bench.records import Record
 from kube_flask.chaos.files import write_atomically
 from kube_flask.chaos.report.results import ReportError, number
@@ -15,9 +15,8 @@ PAGE, CHART = "benchmark.md", "benchmark.svg"
 PUBLISHED, MANUAL = Path("results", "bench.jsonl"), Path("docs", "how-to", PAGE)
 BEGIN, END = "<!-- bench:begin -->", "<!-- bench:end -->"
 NOTHING = "No benchmark run is recorded; run `make bench`."
-NODE_LOCAL_PAGE = "docs/how-to/node-failure.md#a-pooler-on-each-node"
 SECTIONS = {
-    "Until the last client works again": (tables.recovery,),
+    "Until the last client works again": (tables.recovery, tables.node_return),
     "Until the first write succeeds": (tables.downtime,),
     "Cost in CPU, memory and throughput": (
         tables.idle,
@@ -90,20 +89,13 @@ def _losses(shown: Sequence[Record]) -> str:
 
 
 def headline(published: Sequence[Record]) -> str:
-    """Return the README's tables, each below the release and the processor that it was measured on."""
-    default = quoted(published)
-    local = records.to_publish([one for one in published if one.case in NODE_LOCAL.values()])
-    variants = (
-        ("Default settings", default, tables.summary(default)),
-        (f"[A pooler on each node]({NODE_LOCAL_PAGE})", local, tables.node_local_summary(local)),
+    """Return the README's table, below the release and the processor that it was measured on."""
+    shown = quoted(published)
+    origin = tables.origin_of(shown, with_commits=False)
+    return (
+        f"Default settings, measured with kind on {origin}; {_losses(shown)}\n\n{tables.summary(shown)}\n\n"
+        f"[The benchmark's page]({MANUAL.as_posix()}) has the method, all figures, and where Patroni is better.\n"
     )
-    parts = [
-        f"**{title}**, measured with kind on {tables.origin_of(shown)}; {_losses(shown)}\n\n{table}\n\n"
-        for title, shown, table in variants
-        if table
-    ]
-    more = f"[The benchmark's page]({MANUAL.as_posix()}) has the method, all figures, and where Patroni is better."
-    return f"{''.join(parts)}{more}\n"
 
 
 def write(shown: Sequence[Record], folder: Path) -> str:

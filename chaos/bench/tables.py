@@ -6,7 +6,7 @@ import math
 import statistics
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import product
 
 from kube_flask.chaos.bench.plan import (
@@ -19,7 +19,6 @@ from kube_flask.chaos.bench.plan import (
     HEADLINE,
     IDLE,
     LOADS,
-    NODE_LOCAL,
     OURS,
     OUTAGE,
     OVERHEAD,
@@ -39,7 +38,7 @@ from kube_flask.chaos.bench.plan import (
 )
 from kube_flask.chaos.bench.records import Record
 from kube_flask.chaos.checkers.gaps import quantile
-from kube_flask.chaos.origin import measured_on
+from kube_flask.chaos.origin import Origin, measured_on
 from kube_flask.chaos.report.results import MIN_RUNS_FOR_P95
 
 CLIENT_KINDS = {"connections": "new connections", "sessions": "open sessions", "http": "HTTP"}
@@ -128,9 +127,12 @@ def recovery(records: Sequence[Record]) -> str:
     return table(("recovery time, median", "platform", *heads), rows)
 
 
+AT_RETURN = "slowest operation when the node returns"
+
+
 @dataclass(frozen=True)
 class Cell:
-    """One platform's runs in a row of the README's table."""
+    """One platform's runs in a row of a table."""
 
     times: Sequence[float]
     errors: float = 0
@@ -157,32 +159,28 @@ def headline_figures(records: Sequence[Record]) -> list[tuple[str, str, list[Cel
             is_split = any(cell.times for cell in at_return)
             figure = "recovery time" if is_split else "recovery time, including the node's return"
             rows.append((case.title, figure, [Cell(recovery_times(records, name, who)) for who in both]))
-            rows.append((case.title, "slowest operation when the node returns", at_return))
+            rows.append((case.title, AT_RETURN, at_return))
     return rows
 
 
 def summary(records: Sequence[Record]) -> str:
-    """Return the README's table, without the rows that a platform has no runs for."""
+    """Return the README's table, without the node's return and the rows that a platform has no runs for."""
     rows = [
-        (fault, figure, *map(str, cells))
+        (fault, figure, *(f"{_median(cell.times)} / {seconds(max(cell.times))}" for cell in cells))
         for fault, figure, cells in headline_figures(records)
-        if all(cell.times for cell in cells)
+        if figure != AT_RETURN and all(cell.times for cell in cells)
     ]
-    return table(("fault", "median / maximum (runs)", OURS, PATRONI), rows)
+    return table(("fault", "median / maximum", OURS, PATRONI), rows)
 
 
-def node_local_summary(records: Sequence[Record]) -> str:
-    """Return the README's rows with a pooler on each node. Patroni has no pooler, and so no column."""
-    rows = []
-    for name, local in NODE_LOCAL.items():
-        _, sessions, _ = _by_kind(records, local, OURS)
-        figures = {
-            "recovery time": Cell(recovery_times(records, local, OURS)),
-            "recovery time of open sessions": Cell(sessions),
-            "slowest operation when the node returns": _at_return(records, local, OURS),
-        }
-        rows += [(CASES[name].title, figure, str(cell)) for figure, cell in figures.items() if cell.times]
-    return table(("fault, with a pooler on each node", "median / maximum (runs)", OURS), rows)
+def node_return(records: Sequence[Record]) -> str:
+    """Return the table of the slowest operation when a node that was cut off returns."""
+    rows = [
+        (case.title, who, str(cell))
+        for (name, case), who in product(RECORDED_CASES.items(), (OURS, PATRONI))
+        if (cell := _at_return(records, name, who)).times
+    ]
+    return table((AT_RETURN, "platform", "median / maximum (runs)"), rows)
 
 
 def by_processor(series: Sequence[Sequence[Record]]) -> str:
@@ -343,13 +341,13 @@ def patroni_is_better(records: Sequence[Record]) -> list[str]:
     ]
 
 
-def origin_of(records: Sequence[Record]) -> str:
+def origin_of(records: Sequence[Record], *, with_commits: bool = True) -> str:
     """Name the releases, commits and processors that runs were measured on."""
-    releases = dict.fromkeys(one.setup.release for one in records)
-    return " and ".join(
-        measured_on(release, (one.setup.origin for one in records if one.setup.release == release))
-        for release in releases
-    )
+    origins: dict[str, list[Origin]] = {}
+    for setup in (one.setup for one in records):
+        origin = setup.origin if with_commits else replace(setup.origin, commit="")
+        origins.setdefault(setup.release, []).append(origin)
+    return " and ".join(measured_on(release, own) for release, own in origins.items())
 
 
 def each_once(texts: Iterable[str]) -> str:

@@ -112,23 +112,19 @@ def test_the_readme_quotes_the_newest_complete_release():
     first, second = complete_series(code="a", commit="a" * 40), complete_series(code="b", release="1.3.0")
     assert report.quoted([*BOTH, *first[1:]]) == BOTH
     text = report.headline([*BOTH, *first, *second[1:]])
-    assert "| standby's node cut off | recovery time | 9.00 s / 9.00 s (10) | 9.00 s / 9.00 s (10) |" in text
-    assert text.count("(10)") == 18
-    assert text.count("errors") == text.count("5.00 s (10); errors: 20") == 4
-    assert "on release 1.2.0, commit `aaaaaaaa` (Test CPU, 2 cores)" in text.splitlines()[0]
-    assert "pooler on each node" not in text
+    assert "| standby's node cut off | recovery time | 9.00 s / 9.00 s | 9.00 s / 9.00 s |" in text
+    assert text.count(" s |\n") == 7
+    assert "on release 1.2.0 (Test CPU, 2 cores)" in text.splitlines()[0]
 
 
-def test_the_readmes_rows_with_a_pooler_on_each_node_name_their_own_origin():
-    figures, other = {"outage.http": 4, "outage.sessions": 0, "lost": 1}, replace(SETUP, processor="Other")
-    local = record(NODE_LOCAL["standby-node-cut"], OURS, figures, RECOVERY, replace(other, release="1.3.0"))
-    default, rest = report.headline([*complete_series(code="a"), local]).split("A pooler on each node")
-    assert "release 1.2.0 (Test CPU, 2 cores); lost writes: 0." in default
-    assert "release 1.3.0 (Other); lost writes: 1." in rest
-    assert [line for line in rest.splitlines() if line.startswith("| standby")] == [
-        "| standby's node cut off | recovery time | 4.00 s / 4.00 s (1) |",
-        "| standby's node cut off | recovery time of open sessions | 0.00 s / 0.00 s (1) |",
-    ]
+def test_only_the_manual_has_the_return_of_a_node_and_a_pooler_on_each_node():
+    figures = {"outage.http": 4, "return.slowest": 6}
+    published = [*complete_series(code="a"), record(NODE_LOCAL["node-cut"], OURS, figures, RECOVERY)]
+    page, headline = report.page(published), report.headline(published)
+    assert "| primary's node cut off, a pooler on each node | kube-flask | 6.00 s / 6.00 s (1) |" in page
+    assert page.count("5.00 s (10); errors: 20") == 4
+    assert "pooler on each node" not in headline
+    assert "node returns" not in headline
 
 
 def test_the_manual_compares_the_newest_complete_series_of_each_processor():
