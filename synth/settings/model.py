@@ -99,7 +99,7 @@ class Settings:
     databases: dict[DatabaseName, Database] = field(default_factory=dict)
     """The databases of your applications, such as `{shop: {extensions: [pg_trgm]}}`."""
     roles: dict[RoleName, Role] = field(default_factory=dict)
-    """Login roles in addition to the database owners, such as `{report: {in: [pg_read_all_data]}}`."""
+    """Login roles in addition to the database owners, such as `{report: {access: {shop: read}}}`."""
     images: Images = field(default_factory=Images)
     storage: Storage = field(default_factory=Storage)
     timing: Timing = field(default_factory=Timing)

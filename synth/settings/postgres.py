@@ -107,7 +107,7 @@ class Postgres:
     If not set, it is true when you set `resources.memory` but not `shared_buffers_mb`.
     """
     pg_hba: Annotated[tuple[Annotated[str, Strict()], ...], BeforeValidator(_rule_lines)] = ()
-    """Rules for `pg_hba.conf` as a list or a text block: `[host all postgres all reject]`. PostgreSQL sees a pooler's
+    """Rules for `pg_hba.conf` as a list or a text block: `[host shop report all reject]`. PostgreSQL sees a pooler's
     address instead of its client's; see docs/reference/postgresql.md."""
     query_memory_mb: Annotated[int | None, IntRange(0, 1 << 24, "MB")] = None
     """The private memory that one backend may allocate; 0 means no limit. If not set, it is derived; see
