@@ -17,6 +17,7 @@ from kube_flask.commands.shared_options import (
     with_image_settings,
 )
 from kube_flask.gke import cli as gke
+from kube_flask.gke.run import UP
 from kube_flask.installation.command_line import note
 from kube_flask.kind import status, up_steps
 from kube_flask.offline import sources
@@ -38,10 +39,11 @@ def define(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="accept --set timing=bitnami, which is meant only for baseline measurements",
     )
+    gke_steps = ", ".join(step.name for step in UP)
     parser.add_argument(
         "--until",
         metavar="STEP",
-        help=f"stop after this step. On kind: {', '.join(up_steps.STEP_NAMES)}. On GKE: {', '.join(gke.STEP_NAMES)}",
+        help=f"stop after this step. On kind: {', '.join(up_steps.STEP_NAMES)}. On GKE: {gke_steps}",
     )
     gke.add_up_options(parser)
     parser.set_defaults(after_interrupt=RESUME)

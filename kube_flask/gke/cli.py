@@ -12,23 +12,22 @@ from rich.console import Console
 from kube_flask.base import docker, paths
 from kube_flask.base.settings import cache_dir
 from kube_flask.base.shell import Shell, StepFailed
-from kube_flask.base.steps import run_steps, selected
-from kube_flask.gke import application, plan, removal, status, tool, waiting
-from kube_flask.gke.facts import Facts
-from kube_flask.gke.run import UP, Run
 from kube_flask.gke.settings import GkeSettings
-from kube_flask.images import publish
-from kube_flask.offline import sources
 from kube_flask.typed import typed
+lazy from kube_flask.base.steps import run_steps, selected
+lazy from kube_flask.gke import application, plan, removal, status, tool, waiting
+lazy from kube_flask.gke.facts import Facts
+lazy from kube_flask.gke.run import UP, Run
+lazy from kube_flask.images import publish
+lazy from kube_flask.offline import sources
 
 CHANNELS = ("rapid", "regular", "stable")
-STEP_NAMES = tuple(outline.name for outline in UP)
 AFTER = {
     "tools": lambda shell, settings: f"{tool.found()}; Docker: {docker.ensure_for_builds(shell, settings)}",
-    "credentials": waiting.check_version,
-    "todo": application.wait,
+    "credentials": lambda shell, settings: waiting.check_version(shell, settings),
+    "todo": lambda shell, settings: application.wait(shell, settings),
 }
-"""Maps a step of `up` to the check or wait that follows its commands."""
+"""Maps a step of `up` to the check or wait that follows its commands. The lambdas keep the imports lazy."""
 
 
 def add_status_options(parser: argparse.ArgumentParser) -> None:

@@ -23,4 +23,4 @@ def test_status_does_not_import_what_only_installs():
         "kind_settings(command_parser('status').parse_args([]), default_settings()); print(*sys.modules)"
     )
     imported = set(subprocess.check_output([sys.executable, "-c", check], text=True).split())
-    assert not imported & {"pydantic", "requests"}
+    assert not imported & {"pydantic", "requests", "rich.table", "kube_flask.gke.run", "kube_flask.images"}
