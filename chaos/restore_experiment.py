@@ -196,6 +196,9 @@ class RestoredCluster:
             "namespace": NAMESPACE,
             "backup.kind": "volume",
             "backup.namespace": self._settings.namespace,
+            # A clone has no guard against the deletion of its namespace, and leaves no backups behind.
+            "backup.read_only": "true",
+            "restore.purpose": "copy",
             "todo.enabled": "false",
             "backup.test_every_d": "0",
             "restore.lineage": lineage,

@@ -12,7 +12,7 @@ __all__ = [
     "SYNC_OPTIONS",
     "confirmed_pruning",
     "harmful",
-    "is_copy",
+    "is_disposable",
     "is_protected",
     "protected",
 ]
@@ -26,13 +26,9 @@ APPLIED_FIRST = {"argocd.argoproj.io/sync-wave": "-1"}
 """For the agents' ConfigMap. If an admission policy denies it, Argo CD applies and prunes nothing after it."""
 
 
-def is_copy(settings: Settings) -> bool:
-    """Return whether this deployment is disposable: a clone, or restored from another deployment's backup volume."""
-    return settings.backup.read_only or (
-        bool(settings.backup.namespace)
-        and settings.restore.is_requested
-        and settings.restore.purpose != "replacement"
-    )
+def is_disposable(settings: Settings) -> bool:
+    """Return whether this deployment is a clone. Any other restored copy may hold the only current data."""
+    return settings.backup.read_only
 
 
 def confirmed_pruning(settings: Settings) -> dict[str, str]:
@@ -40,7 +36,7 @@ def confirmed_pruning(settings: Settings) -> dict[str, str]:
 
     An admission policy could not do that, because Argo CD prunes the policies and the Services at the same time.
     """
-    return {} if is_copy(settings) else {SYNC_OPTIONS: "Prune=confirm"}
+    return {} if is_disposable(settings) else {SYNC_OPTIONS: "Prune=confirm"}
 
 
 def is_protected(annotations: Mapping[str, str]) -> bool:

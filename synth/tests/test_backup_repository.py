@@ -161,8 +161,7 @@ def test_a_restored_copy_uses_the_volume_and_passphrase_of_its_source() -> None:
     )
     docs = synthesized(*sets).docs
     assert not [doc for doc in docs if doc["metadata"]["name"] == "backup"]
-    # A restored copy is disposable, so its namespace may be deleted.
-    assert not [doc for doc in docs if doc["metadata"]["name"].endswith("keeps-data")]
+    assert one(docs, "ValidatingWebhookConfiguration", "again-keeps-data")
     assert json.loads(one(docs, "ConfigMap", "create-secret")["data"]["logins.json"]) == {}
     backup = agents(*sets).backup
     assert (backup.host, backup.lineage, backup.at) == (

@@ -3,7 +3,7 @@
 import pytest
 
 from kube_flask.synth.settings.load import UsageError, from_mapping
-from kube_flask.synth.settings.prune_protection import is_copy
+from kube_flask.synth.settings.prune_protection import is_disposable
 from synth.tests.platform import warnings
 
 AWS = "service.beta.kubernetes.io/aws-load-balancer-"
@@ -41,7 +41,6 @@ def affinity(operator):
         (LIMITED | {"pgpool.service_annotations": INTERNAL}, "service.k8s.aws/nlb"),
         (LIMITED | annotated("*", INTERNAL | {f"{AWS}type": "nlb"}), "service.k8s.aws/nlb"),
         ({"patches": {"Service/pgpool-rw": {"spec": {"externalIPs": ["192.0.2.1"]}}}}, "externalIPs admits"),
-        (SHARED | {"restore.lineage": "current"}, "disposable copy"),
         (annotated("*", {"argocd.argoproj.io/sync-options": "Prune=true"}), "keeps its protection"),
         (
             annotated("Namespace/kube-flask", {"kustomize.toolkit.fluxcd.io/prune": None}),
@@ -136,9 +135,14 @@ def test_the_max_connections_that_an_error_names_is_the_lowest_that_works(more):
         warnings(DEMO | more | {name: least - 1})
 
 
-@pytest.mark.parametrize(("lineage", "expected"), [("", False), ("none", False), ("current", True)])
-def test_only_a_restore_from_a_shared_backup_volume_is_a_disposable_copy(lineage, expected):
-    assert is_copy(from_mapping(SHARED | {"restore.lineage": lineage}, lambda _: None)) == expected
+@pytest.mark.parametrize(
+    ("purpose", "is_clone"), [("auto", False), ("replacement", False), ("copy", False), ("copy", True)]
+)
+def test_only_a_clone_is_disposable(purpose, is_clone):
+    backup = SHARED["backup"] | {"read_only": is_clone}
+    restore = {"lineage": "20261218-210405-3f9c", "purpose": purpose}
+    settings = from_mapping(SHARED | {"backup": backup, "restore": restore}, lambda _: None)
+    assert is_disposable(settings) == is_clone
 
 
 def test_pg_hba_may_be_a_text_block():

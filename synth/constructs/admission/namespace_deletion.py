@@ -23,19 +23,19 @@ from kube_flask.synth import namespace_guard
 from kube_flask.synth.constructs.admission.policy import add_policy, cluster_metadata, rule
 from kube_flask.synth.namespace_guard import FINALIZER, IS_ANNOTATED, NAME, refusal
 from kube_flask.synth.settings import Settings
-from kube_flask.synth.settings.prune_protection import NO_PRUNING, is_copy
+from kube_flask.synth.settings.prune_protection import NO_PRUNING, is_disposable
 
 __all__ = ["add_namespace_deletion_policy", "prune_protection_annotations"]
 
 
 def prune_protection_annotations(settings: Settings) -> dict[str, str]:
-    """Return the annotations that protect the Namespace from pruning, unless a restored copy has it to itself."""
-    return {} if is_copy(settings) and not settings.name else NO_PRUNING
+    """Return the annotations that protect the Namespace from pruning, unless a clone has it to itself."""
+    return {} if is_disposable(settings) and not settings.name else NO_PRUNING
 
 
 def add_namespace_deletion_policy(chart: Construct, settings: Settings) -> None:
-    """Add both guards, unless the deployment is a restored copy."""
-    if is_copy(settings):
+    """Add both guards, unless the deployment is a clone."""
+    if is_disposable(settings):
         return
     # kubectl deletes in file order, so the webhook configuration must come while the policy still exists.
     webhook = _add_webhook(chart, settings)

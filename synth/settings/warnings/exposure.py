@@ -1,4 +1,4 @@
-"""Warnings about settings that expose the database to the internet, or its data to deletion."""
+"""Warnings about settings that expose the database to the internet."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 
 from kube_flask.synth.settings import Settings
 from kube_flask.synth.settings.patches import ALL, merge, value_at
-from kube_flask.synth.settings.prune_protection import is_copy
 
 __all__ = ["exposure_notes"]
 
@@ -19,11 +18,6 @@ def exposure_notes(settings: Settings) -> Iterator[str]:
     for key, patch in settings.patches.items():
         if value_at(patch, "spec", "externalIPs"):
             yield f"patches.{key}: externalIPs admits every client that reaches those addresses; use a firewall"
-    if is_copy(settings) and settings.cluster_scoped and not settings.backup.read_only:
-        yield (
-            "backup.namespace with restore.lineage makes this a disposable copy, so nothing blocks the deletion of "
-            "its data; to keep it, remove `restore` once it is restored"
-        )
 
 
 def _load_balancer(settings: Settings) -> Iterator[str]:

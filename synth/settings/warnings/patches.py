@@ -11,7 +11,7 @@ from typing import Any
 from kube_flask.synth.settings import Settings, derive
 from kube_flask.synth.settings.patch_rules import RUN_POSTGRESQL, UID
 from kube_flask.synth.settings.patches import ALL, entries, pod_patch, value_at
-from kube_flask.synth.settings.prune_protection import harmful, is_copy
+from kube_flask.synth.settings.prune_protection import harmful, is_disposable
 from kube_flask.synth.settings.quantity import QUANTITY, memory_mb
 
 __all__ = ["patch_notes"]
@@ -51,7 +51,7 @@ def _annotations(settings: Settings, key: str, patch: Mapping[str, Any]) -> Iter
     annotations = value_at(patch, "metadata", "annotations")
     if not isinstance(annotations, Mapping):
         return
-    is_guarded = settings.cluster_scoped and (settings.name or not is_copy(settings))
+    is_guarded = settings.cluster_scoped and (settings.name or not is_disposable(settings))
     if is_guarded and key in (ALL, f"Namespace/{settings.namespace}"):
         for name in harmful(annotations):
             yield f"{name} would let a GitOps tool delete all data, so the Namespace keeps its protection"
