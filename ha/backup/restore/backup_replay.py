@@ -16,6 +16,7 @@ from ha.backup.lineage import mint
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.restore.detach import detach
+from ha.backup.restore.disconnect_clone import disconnect_clone
 from ha.backup.restore.failures import (
     ENDS_OF_WAL,
     NOT_FETCHED,
@@ -207,6 +208,8 @@ class BackupReplay:
             lineage = mint(datetime.now(UTC), known)
             owner = self.installation.now.id if self.installation else ""
             detach(data, connect, lineage, f"{stanza.lineage} at {wanted}", owner)
+            if self.settings.backup.read_only:
+                disconnect_clone(connect)
             remove_stale_links(data, connect)
             self.look(folder, connect)
             log.info(

@@ -74,6 +74,11 @@ def restore(look=lambda folder, connect: None):
     Restoring(SETTINGS, VOLUME, lambda: None, lambda: None, look).run(RecoveryTarget(LINEAGE, "latest"))
 
 
+def restore_as_clone():
+    clone = replace(SETTINGS, backup=replace(SETTINGS.backup, read_only=True))
+    Restoring(clone, VOLUME, lambda: None, lambda: None).run(RecoveryTarget(LINEAGE, "latest"))
+
+
 def restore_with_slow_fetches():
     """Each file that restore_command must fetch itself takes a second more, and is noted in /tmp/direct."""
     fetch = PgBackRest.fetch
