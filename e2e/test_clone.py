@@ -10,6 +10,11 @@ from kube_flask.chaos.deadlines import DEADLINES
 
 POD = "postgres-0"
 SETTINGS = "backup.kind=volume", "backup.size=5Gi", "databases.shop=", "postgres.nodes=1"
+USER_MAPPING = (
+    "CREATE FOREIGN DATA WRAPPER other; CREATE SERVER other FOREIGN DATA WRAPPER other; "
+    "CREATE USER MAPPING FOR PUBLIC SERVER other"
+)
+PASSPHRASE = "get", "secret/kube-flask-backup", "--output=jsonpath={.data.password}"
 
 pytestmark = [pytest.mark.full, pytest.mark.backup, pytest.mark.only_on("kind")]
 
@@ -47,6 +52,7 @@ def clone(source, namespace, *options):
 def test_a_clone_is_made_and_refreshed(source, settings, kubectl, tmp_path):
     staging = OtherDeployment(settings, kubectl, tmp_path, "clone-staging")
     source.as_client("CREATE TABLE notes AS SELECT 'early' AS note")
+    source.psql(POD, USER_MAPPING)
     source.psql(POD, "SELECT pg_create_restore_point('early')")
     source.as_client("INSERT INTO notes VALUES ('late')")
 
@@ -67,6 +73,8 @@ def test_a_clone_is_made_and_refreshed(source, settings, kubectl, tmp_path):
     code, output = clone(source, staging.namespace, "--yes")
     assert code == 0, output
     assert staging.as_client("TABLE notes").split() == ["early", "late"]
+    assert [one.psql(POD, "SELECT count(*) FROM pg_user_mapping") for one in (source, staging)] == ["1", "0"]
+    assert staging(*PASSPHRASE) != source(*PASSPHRASE)
     assert "pgdata.before" not in staging(
         "exec", POD, "--container=postgres", "--", "ls", "/var/lib/postgresql"
     )

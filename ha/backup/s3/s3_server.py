@@ -30,7 +30,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from io import BufferedIOBase
+from io import BufferedIOBase, BytesIO
 from itertools import islice
 from pathlib import Path
 from typing import IO, Any
@@ -39,6 +39,7 @@ from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
 from ha.backup.failure import STORE_FULL
+from ha.backup.s3.read_only_access import INFO_FILES, ReadOnlyAccess
 from ha.backup.s3.signature import Keys, is_signed
 from ha.backup.s3.volume_space import SPACE_OBJECT, described, fits
 from ha.base.atomic_file import sync_folder
@@ -211,7 +212,7 @@ def _removed(folder: Path) -> bool:
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Handles one connection. The server sets `folder` and `keys`."""
+    """Handles one connection. The server sets `folder`, `keys` and `read_only`."""
 
     protocol_version = "HTTP/1.1"
     timeout = IDLE_S
@@ -220,6 +221,7 @@ class Handler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
     folder: Folder
     keys: Keys
+    read_only: ReadOnlyAccess | None
 
     def setup(self) -> None:
         """Do the TLS handshake in the connection's own thread, so that a stalled client holds up no other."""
@@ -237,10 +239,7 @@ class Handler(BaseHTTPRequestHandler):
         try:
             if "Transfer-Encoding" in self.headers:
                 raise S3Error(411, "MissingContentLength")
-            headers = {name.lower(): value for name, value in self.headers.items()}
-            if not is_signed(self.keys, self.command, self.path, headers):
-                raise S3Error(403, "SignatureDoesNotMatch")
-            self._do()
+            self._do(self._authorize())
         except S3Error as refused:
             self._respond(refused.status, f"<Error><Code>{refused.code}</Code></Error>")
         except OSError as error:
@@ -255,6 +254,17 @@ class Handler(BaseHTTPRequestHandler):
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _serve
 
+    def _authorize(self) -> ReadOnlyAccess | None:
+        """Return the access of a clone's request, or None for full access. Raises S3Error."""
+        headers = {name.lower(): value for name, value in self.headers.items()}
+        if is_signed(self.keys, self.command, self.path, headers):
+            return None
+        if not (self.read_only and is_signed(self.read_only.keys, self.command, self.path, headers)):
+            raise S3Error(403, "SignatureDoesNotMatch")
+        if self.command not in ("GET", "HEAD"):
+            raise S3Error(403, "AccessDenied")
+        return self.read_only
+
     def _report_failure(self, error: BaseException) -> str:
         """Log a failed request, report a full volume, and return the S3 error code."""
         log.error("%s %s: %s", self.command, self.path, error)
@@ -263,7 +273,7 @@ class Handler(BaseHTTPRequestHandler):
             return STORE_FULL
         return "InternalError"
 
-    def _do(self) -> None:
+    def _do(self, clone: ReadOnlyAccess | None) -> None:
         url = urlsplit(self.path)
         bucket, _, key = unquote(url.path).lstrip("/").partition("/")
         query = dict(parse_qsl(url.query, keep_blank_values=True))
@@ -273,7 +283,7 @@ class Handler(BaseHTTPRequestHandler):
             case "GET" if key.endswith(f"/{SPACE_OBJECT}"):
                 self._send(200, described(self.folder.space(), self.folder.growth()).encode())
             case "GET" | "HEAD":
-                self._get(self.folder.path(bucket, key))
+                self._get(self.folder.path(bucket, key), clone)
             case "PUT" if not fits(key, self._left, self.folder.space()):
                 self._refuse_for_space(key, query.get("uploadId"))
             case "PUT" if key and "uploadId" in query:
@@ -348,7 +358,7 @@ class Handler(BaseHTTPRequestHandler):
         ]
         self._respond(200, f"<ListBucketResult>{head}{''.join(lines)}</ListBucketResult>")
 
-    def _get(self, path: Path) -> None:
+    def _get(self, path: Path, clone: ReadOnlyAccess | None) -> None:
         try:
             file = path.open("rb")
         except (FileNotFoundError, IsADirectoryError, NotADirectoryError):
@@ -368,8 +378,11 @@ class Handler(BaseHTTPRequestHandler):
                 self.send_header("Content-Range", f"bytes {first}-{last}/{about.st_size}")
             self.end_headers()
             if self.command == "GET" and first <= last:
-                file.seek(first)
-                _copy(file, self.wfile, last - first + 1)
+                content = (
+                    BytesIO(clone.reencrypted(file.read())) if clone and path.name in INFO_FILES else file
+                )
+                content.seek(first)
+                _copy(content, self.wfile, last - first + 1)
 
     def _put(self, path: Path) -> None:
         with self.folder.draft() as draft:
@@ -451,12 +464,19 @@ class Server(ThreadingHTTPServer):
     address_family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
 
     def __init__(
-        self, port: int, folder: Folder, keys: Keys, context: Callable[[], ssl.SSLContext], host: str = ""
+        self,
+        port: int,
+        folder: Folder,
+        keys: Keys,
+        context: Callable[[], ssl.SSLContext],
+        host: str = "",
+        read_only: ReadOnlyAccess | None = None,
     ) -> None:
         self._context = context
         if host:
             self.address_family = socket.AF_INET
-        super().__init__((host, port), type("Bound", (Handler,), {"folder": folder, "keys": keys}))
+        bound = {"folder": folder, "keys": keys, "read_only": read_only}
+        super().__init__((host, port), type("Bound", (Handler,), bound))
 
     def get_request(self) -> tuple[socket.socket, Any]:
         """Accept a connection with the current certificate."""

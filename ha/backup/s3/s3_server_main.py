@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ha.backup.repository_config import passphrase, store_keys
+from ha.backup.s3.read_only_access import ReadOnlyAccess
 from ha.backup.s3.s3_server import Folder, Server
 from ha.base.periodic import PeriodicTask
 from ha.base.process import on_termination
@@ -35,9 +36,11 @@ def main(settings: Settings) -> int:
     folder: Path = settings.volume / FOLDER
     backup = settings.backup
     port = backup.port if backup.kind == "volume" else PORT
-    keys, shown = store_keys(passphrase(settings)), Certificate(settings)
+    secret, shown = passphrase(settings), Certificate(settings)
     objects = Folder(folder)
-    server = Server(port, objects, keys, lambda: shown.context)
+    server = Server(
+        port, objects, store_keys(secret), lambda: shown.context, read_only=ReadOnlyAccess(secret)
+    )
     PeriodicTask("certificate", 5.0, shown.check).start()
     PeriodicTask("uploads", 60.0, objects.drop_idle_uploads).start()
     grower = Grower(f"store-{settings.me}", settings.volume, _growth_policy, KubernetesApi())

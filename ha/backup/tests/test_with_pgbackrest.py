@@ -26,6 +26,7 @@ from ha.backup.pgbackrest import SESSION
 from ha.backup.recovery_target import RecoveryPoint
 from ha.backup.restore.archive_reader import ArchiveReader
 from ha.backup.s3 import s3_server
+from ha.backup.s3.read_only_access import ReadOnlyAccess, clone_passphrase
 from ha.backup.s3.s3_server import Folder, Server
 from ha.backup.s3.signature import Keys
 from ha.backup.wal_archiving.archive_index import ArchiveIndex
@@ -67,7 +68,7 @@ def bucket(tmp_path):
     mounted = tmp_path / "mounted"
     mounted.mkdir()
     files = {"password": "a", "access-key-id": "old", "secret-access-key": "old secret"}
-    for name, text in (files | {"ca.crt": certificate.read_text()}).items():
+    for name, text in (files | {"ca.crt": (tmp_path / "ca.crt").read_text()}).items():
         (mounted / name).write_text(text)
     yield SimpleNamespace(server=server, mounted=mounted)
     server.shutdown()
@@ -121,6 +122,39 @@ def test_replaced_keys_are_used_and_deleted_ones_are_kept(repository, bucket):
     for name in ("access-key-id", "secret-access-key", "password"):
         (bucket.mounted / name).unlink()
     assert len(tool.stanza(LINEAGE).backups) == 1
+
+
+def test_a_clone_restores_with_its_own_passphrase_and_can_change_nothing(
+    repository, bucket, settings, tmp_path
+):
+    tool, back_up = repository
+    back_up("full")
+    bucket.server.RequestHandlerClass.read_only = ReadOnlyAccess("a")
+    (mounted := tmp_path / "of-clone").mkdir()
+    (mounted / "password").write_text(clone_passphrase("a"))
+    volume = backup_settings(
+        "volume", host="localhost", port=bucket.server.server_port, bucket="b", region="r"
+    )
+    clone = ArchiveReader(replace(settings, backup=volume), mounted)
+    clone.configure_reader()
+
+    def stored():
+        return {file: file.read_bytes() for file in (tmp_path / "store").rglob("*") if file.is_file()}
+
+    before, stanza, data = stored(), clone.stanza(LINEAGE), tmp_path / "restored"
+    [backup] = stanza.backups
+    assert stanza == tool.stanza(LINEAGE)
+    run(clone.restore(LINEAGE, backup.label, data), timeout_s=120)
+    run(clone.fetch_file(LINEAGE, data, stanza.last.name, tmp_path / "segment"), timeout_s=120)
+    assert (tmp_path / "segment").stat().st_size == 16 << 20
+    [segment] = clone.segments_in(stanza, [stanza.last.name[:16]]).popitem()[1:]
+    get = clone.command("repo-get", segment.path)
+    assert subprocess.run(get, check=True, capture_output=True).stdout.startswith(b"\x28\xb5\x2f\xfd"), "zstd"
+
+    for words in (("repo-put", "note"), ("repo-rm", segment.path), ("--recurse", "repo-rm", "backup")):
+        refused = subprocess.run(clone.command(*words), input="", capture_output=True, text=True, check=False)
+        assert "AccessDenied" in refused.stderr, words
+    assert stored() == before
 
 
 def test_keys_and_a_ca_that_are_added_later_are_used(repository, bucket):

@@ -135,7 +135,8 @@ class _Cloning:
             namespace = "namespace", self.clone.namespace
             if self.settings.cluster_scoped and not clone.get(*namespace, "--ignore-not-found"):
                 clone.run("create", *namespace)
-            return copy_secrets(source, clone, self.clone, shared_secrets(self.settings))
+            volume_secret = self.settings.passphrase_secret if self.settings.backup.kind == "volume" else ""
+            return copy_secrets(source, clone, self.clone, shared_secrets(self.settings), volume_secret)
 
     def _restore(self, shell: Shell) -> str:
         self._run(shell, *IN_POD, "refresh", self.target["lineage"], self.target["at"])

@@ -1,5 +1,8 @@
 """Copies the Secrets that a clone needs into its namespace. A Secret that the user has put there stays as it is."""
 
+import base64
+import hashlib
+import hmac
 import json
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -8,7 +11,7 @@ from kube_flask.base.kubectl import Kubectl
 from kube_flask.base.shell import StepFailed
 from kube_flask.installation.installation import Installation
 
-__all__ = ["copy_of", "copy_secrets"]
+__all__ = ["copy_of", "copy_secrets", "with_clone_passphrase"]
 
 COPIED_FROM = "kube-flask/cloned-from"
 """The annotation of a copy, with the source's namespace. Only such a Secret is ever overwritten."""
@@ -34,8 +37,28 @@ def copy_of(secret: Mapping[str, Any], clone: Installation) -> dict[str, Any]:
     }
 
 
-def copy_secrets(source: Kubectl, target: Kubectl, clone: Installation, names: Sequence[str]) -> str:
-    """Create or update the copies, and say which are the user's. Raises KubectlError and StepFailed."""
+def with_clone_passphrase(secret: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a backup volume's Secret with only the derived passphrase, which the volume's server accepts for reading.
+
+    ha/backup/s3/read_only_access.py derives the same value in that server. Raises StepFailed.
+    """
+    if not (passphrase := base64.b64decode(secret.get("data", {}).get("password", "")).rstrip(b"\r\n")):
+        name, namespace = secret["metadata"]["name"], secret["metadata"]["namespace"]
+        raise StepFailed(
+            f"the Secret {name} in {namespace} has no key password",
+            f"kube-flask status --namespace {namespace}",
+        )
+    derived = hmac.new(passphrase, b"the passphrase of a clone", hashlib.sha256).hexdigest()
+    return {**secret, "data": {"password": base64.b64encode(derived.encode()).decode()}}
+
+
+def copy_secrets(
+    source: Kubectl, target: Kubectl, clone: Installation, names: Sequence[str], volume_secret: str
+) -> str:
+    """Create or update the copies, and say which are the user's. Raises KubectlError and StepFailed.
+
+    volume_secret: the name of the Secret with a backup volume's passphrase; empty for a bucket.
+    """
     outcomes = []
     for name in names:
         present = target.get("secret", name, "--ignore-not-found")
@@ -47,8 +70,10 @@ def copy_secrets(source: Kubectl, target: Kubectl, clone: Installation, names: S
                 f"the Secret {name} is missing in {source.namespace}",
                 f"kube-flask status --namespace {source.namespace}",
             )
+        if name == volume_secret:
+            secret = with_clone_passphrase(secret)
         # `kubectl apply` would repeat the values in an annotation.
         verb = "replace" if present else "create"
         target.run(verb, "--filename=-", stdin=json.dumps(copy_of(secret, clone)))
-        outcomes.append(f"copied {name}")
+        outcomes.append(f"derived a read-only {name}" if name == volume_secret else f"copied {name}")
     return ", ".join(outcomes)

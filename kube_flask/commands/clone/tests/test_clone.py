@@ -1,15 +1,17 @@
 """What a clone inherits from its source, and which namespaces may receive one."""
 
+import base64
 import json
 from dataclasses import replace
 
 import pytest
 
+from ha.backup.s3.read_only_access import clone_passphrase
 from kube_flask.base import manifests
 from kube_flask.base.shell import StepFailed
 from kube_flask.commands.clone.checks import check_source, existing_clone
 from kube_flask.commands.clone.derived_settings import clone_settings, shared_secrets
-from kube_flask.commands.clone.secret_copies import copy_of
+from kube_flask.commands.clone.secret_copies import copy_of, with_clone_passphrase
 from kube_flask.commands.uninstall.plan import plan
 from kube_flask.installation.installation import PART_OF, Installation
 from kube_flask.synth.constructs.backup_config import ha_json_section
@@ -97,6 +99,18 @@ def test_only_the_secrets_for_the_backups_and_images_are_copied():
     copy = copy_of({"metadata": metadata, "type": "Opaque", "data": {"k": "dg=="}}, CLONE)
     assert set(copy["metadata"]) == {"name", "namespace", "labels", "annotations"}
     assert (copy["metadata"]["labels"], copy["data"]) == (CLONE.labels, {"k": "dg=="})
+
+
+@pytest.mark.parametrize("stored", ["pässword", "pässword\r\n"])
+def test_a_clone_gets_only_the_passphrase_that_the_backup_volume_accepts_for_reading(stored):
+    value = base64.b64encode(stored.encode()).decode()
+    [(key, derived)] = with_clone_passphrase({"data": {"password": value, "saved": value}})["data"].items()
+    assert (key, base64.b64decode(derived).decode()) == ("password", clone_passphrase("pässword"))
+
+
+def test_a_backup_secret_without_a_passphrase_is_refused():
+    with pytest.raises(StepFailed, match="has no key password"):
+        with_clone_passphrase({"metadata": {"name": "kube-flask-backup", "namespace": "shop"}})
 
 
 def test_the_copied_secrets_are_deleted_with_the_clone():
