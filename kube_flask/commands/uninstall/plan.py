@@ -19,7 +19,7 @@ COMPONENT, MANAGED_BY = "app.kubernetes.io/name", "app.kubernetes.io/managed-by"
 PLATFORM = "kube-flask/platform"
 """An annotation of the manifests' objects. `kubectl expose` copies the labels to a user's Service, but not this."""
 COPIES = "secret-copies"
-WORKLOADS = ("CronJob", "Job", "Deployment", "StatefulSet")
+WORKLOADS = ("CronJob", "Job", "Deployment", "StatefulSet", "Pod")
 RIGHTS = ("RoleBinding", "Role")
 OTHERS = ("Service", "PodDisruptionBudget", "NetworkPolicy", *RIGHTS, "ServiceAccount", "ConfigMap")
 MONITORING = ("PodMonitor", "PrometheusRule")
@@ -153,6 +153,9 @@ def _is_own(installation: Installation, one: Object, policies: set[str]) -> bool
         return name.startswith(f"{installation.namespace}.")
     if meta.get("namespace") != installation.namespace:
         return False
+    if kind == "Pod":
+        # `helm uninstall` leaves the pod of `helm test`. Every other pod goes with its owner.
+        return bool(meta.get("annotations", {}).get("helm.sh/hook") == "test")
     if kind == "PersistentVolumeClaim" or _marks_a_secret(one):
         return True
     if any(owner.get("controller") for owner in owners):

@@ -82,6 +82,12 @@ def test_the_role_for_a_secrets_copy_goes_in_any_namespace():
     assert plan(OURS, [role]).others == [role]
 
 
+def test_the_only_pod_that_goes_by_itself_is_that_of_helm_test():
+    of_test = labelled("Pod", "helm-test")
+    of_test["metadata"]["annotations"] = {"helm.sh/hook": "test"}
+    assert plan(OURS, [of_test, labelled("Pod", "postgres-0")]).without_data == [of_test]
+
+
 def test_the_config_map_that_marks_a_secret_shares_its_fate():
     marker = labelled("ConfigMap", "kube-flask-tls")
     marker["metadata"]["ownerReferences"] = [{"kind": "Secret"}]
