@@ -30,7 +30,7 @@ ORDINARY = {
     "kubectl -n kube-flask rollout restart statefulset/postgres": Expected(changes=RESTART),
     "kubectl -n kube-flask rollout restart statefulset": Expected(changes=RESTART),
     "kube-flask status": Expected("healthy"),
-    "kube-flask psql --database shop --role shop …": Expected(r"current_user\s+-+\s+shop"),
+    "kube-flask psql --database shop --role shop -- …": Expected(r"current_user\s+-+\s+shop"),
     "kube-flask status --json": Expected('"healthy": true'),
     "kube-flask status --decisions": Expected("postgres-0"),
     "kube-flask switchover": Expected(changes=RESTART),

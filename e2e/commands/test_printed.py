@@ -127,8 +127,8 @@ def test_a_dropped_table_is_found_in_the_wal_and_put_back(user):
     )
     fill = {"2027-01-05 15:04:16": at}
     restored = user.type("kube-flask restore --table shop.orders --at '2027…", fill, is_slow=True)
-    with user.begin("kube-flask psql --database shop --namespace …") as terminal:
-        terminal.wait_for("shop=#")
+    with user.begin("kube-flask psql --database shop --role shop --namespace …") as terminal:
+        terminal.wait_for("shop=>")
         terminal.press(re.findall("BEGIN;.*COMMIT;", restored.output, re.DOTALL)[-1] + " TABLE orders;\n")
         terminal.wait_for("a lamp")
         terminal.press("\\q\n")

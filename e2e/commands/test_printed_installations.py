@@ -145,7 +145,9 @@ def test_a_release_of_helm(user, settings, second):
     user.type("helm test db -n shop", there, says="Succeeded", is_slow=True)
     user.type("helm rollback db REVISION", {"REVISION": f"1 -n {second}"}, is_slow=True)
     user.type("helm uninstall", {"uninstall": f"uninstall db -n {second}"}, is_slow=True)
-    user.type("kubectl -n shop delete pvc,secrets,pods …", there, says="deleted", is_slow=True)
+    left = {"--namespace shop": f"--namespace {second}"} | YES
+    user.type("kube-flask uninstall --namespace shop …", left, says="with all data", is_slow=True)
+    user.run(f"kubectl -n {second} get pvc,pods", says="No resources")
 
     [dependency] = sections(ROOT / "docs" / "how-to" / "helm.md")["As a dependency"]
     write(user, "parent/Chart.yaml", f"apiVersion: v2\nname: parent\nversion: 1.0.0\n{dependency.text}")
