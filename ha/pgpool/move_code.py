@@ -46,12 +46,19 @@ _ASSEMBLED_SET = re.compile(
 """Dynamic SQL whose SET gets a part of the name later. In a dynamic UPDATE, SET is not the first word."""
 _NON_ASCII_SET = re.compile(rb'\bset\s+(?:session\s+)?(?=[\w"\x80-\xff]*+\.)[\w".]*+[\x80-\xff]', _FLAGS)
 """Such a name has other bytes for each client_encoding."""
-_EXECUTED_VARIABLE = re.compile(rb"\bexecute\s+([\w$.]++)\s*(?:[;'|]|(?:into|using|loop)\b)", _FLAGS)
-_WRITTEN_VARIABLE = re.compile(
-    rb"\b(\w++)(?:\s+(?:text|varchar))?\s*(?::?=|default)\s*(?:(?:format|concat)\s*\(\s*)?(?:e?'|\$\w*\$)",
-    _FLAGS,
-)
+_EXECUTED_VARIABLE = re.compile(rb"\bexecute\s+(\$\d++|\w[\w$.]*+)\s*(?:[;|]|(?:into|using|loop)\b)", _FLAGS)
+_WRITTEN_SQL = rb"\s*(?:(?:pg_catalog\.)?(?:format|concat)\s*\(\s*)?(?:e?'|\$\w*\$)"
+_TEXT_TYPE = rb"\s+(?:constant\s+)?(?:text|varchar|character\s+varying)(?:\s*\(\d+\))?"
+_WRITTEN_VARIABLE = re.compile(rb"\b(\w++)(?:%s)?\s*(?::?=|default)%s" % (_TEXT_TYPE, _WRITTEN_SQL), _FLAGS)
 """A variable whose SQL is in the function itself, and does not come from an argument or a table."""
+_SELECTED_VARIABLE = re.compile(
+    rb"\bselect(?=%s)(?:'[^']*+'|[^';]){1,2000}?\binto\s+(?:strict\s+)?(\w+)" % _WRITTEN_SQL, _FLAGS
+)
+"""The same with SELECT INTO."""
+_FORMATTED_NAME = re.compile(
+    rb"(format\s*\(\s*'select\s+set_config\s*\()%l([^']*+'\s*,\s*('[\w.]+')\s*,)", _FLAGS
+)
+"""pg_partman passes a constant name as the first argument of format()."""
 
 type Argument = bytes | int | None
 """A constant, the number of a statement's parameter, or None for any other expression."""
@@ -126,10 +133,9 @@ def read_statement(text: bytes) -> Code:
 def read_body(text: bytes) -> Code:
     """Read a function, which may run its strings as dynamic SQL."""
     text = _COMMENTS.sub(lambda found: b" " if found["comment"] else found[0], text).lower()
-    code = read_fragment(text)
-    if (executed := set(_EXECUTED_VARIABLE.findall(text))) and executed - set(
-        _WRITTEN_VARIABLE.findall(text)
-    ):
+    code = read_fragment(_FORMATTED_NAME.sub(rb"\1'\3'\2", text))
+    executed = set(_EXECUTED_VARIABLE.findall(text))
+    if executed and executed - {*_WRITTEN_VARIABLE.findall(text), *_SELECTED_VARIABLE.findall(text)}:
         code.calls.add((None, None))
     return code
 

@@ -2,8 +2,8 @@
 
 After each transaction, the tunnel asks the source for the session's state before PgBouncer may pass the connection on.
 Settings are reported to PgBouncer, which sends them back before that client's next transaction. Other state, such as an
-advisory lock, closes the server connection. The transaction has ended by then, so the client gets the error of a lost
-connection, after which it must expect either outcome.
+advisory lock, closes the server connection. The transaction has ended by then, so the client gets an error that no
+driver retries, and that says whether the transaction has committed.
 
 PgBouncer's session mode would need none of this, but its pause at the switch would wait until every client has left.
 """
@@ -41,7 +41,8 @@ RESTORE = re.compile(
 )
 """The query with which PgBouncer sets a client's parameters."""
 OVERLAP_BYTES = 1000
-CANCELED, OUTCOME_UNKNOWN = b"57014", b"08007"
+CANCELED, NOT_SUPPORTED = b"57014", b"0A000"
+NO_COMMIT = b"ROLLBACK\0", b"PREPARE TRANSACTION\0"
 ATTEMPTS = 3
 UNKNOWN_NAME = "a parameter whose name is computed or not ASCII"
 
@@ -66,13 +67,9 @@ async def carry(pgbouncer: Stream, source: Stream) -> None:
         await next(asyncio.as_completed(tasks))
     except Refusal as refusal:
         # psycopg2 would not show a fatal error. The caller closes the connection, which ends the state.
-        fields = {
-            b"S": b"ERROR",
-            b"V": b"ERROR",
-            b"C": OUTCOME_UNKNOWN,
-            b"M": f"{refusal}{USE_5432}".encode(),
-        }
-        fields[b"D"] = b"If the transaction has committed, it stays committed."
+        outcome = "has committed, so do not repeat it" if session.has_committed else "has ended"
+        text = f"the transaction {outcome}, but {refusal}{USE_5432}"
+        fields = {b"S": b"ERROR", b"V": b"ERROR", b"C": NOT_SUPPORTED, b"M": text.encode()}
         pgbouncer[1].write(error_message(fields) + message(b"Z", b"I"))
     finally:
         for task in tasks:
@@ -122,6 +119,8 @@ class SharedSession:
         self._reported: tuple[bytes | None, ...] = (None,) * len(PARTS)
         self._restored: tuple[bytes, ...] | None = None
         """The settings that the running query of PgBouncer's own leaves."""
+        self.has_committed = False
+        """Whether the client's last statement was neither an error nor a rollback. A refusal reads this."""
         self._login_role = b""
         self._seed = b""
         self._names = set[bytes]()
@@ -212,6 +211,8 @@ class SharedSession:
         """Copy from the source to PgBouncer. Raises Refusal, OSError and EOFError."""
         while True:
             kind, body = await self._answers.take(b"G" + ANSWERS)
+            if kind in b"CE":
+                self.has_committed = kind == b"C" and body not in NO_COMMIT
             if self._statements.is_own_answer(kind, body):
                 continue
             if kind not in b"ZEG":
@@ -225,6 +226,7 @@ class SharedSession:
                 body = error_message(state.explained(error_fields(body)))[5:]
             if kind == b"Z" and body == b"I":
                 await self._report_state()
+                self.has_committed = False
             self._pgbouncer.write(message(kind, body, self._answers.rest))
             self._open_copies = self._open_copies + 1 if kind == b"G" else 0
             if kind == b"Z":

@@ -66,12 +66,14 @@ END $$;
 """ % (RAISED, DBLINK_HIDDEN)
 """Only an attempt to close dblink's unnamed connection shows it. The last two errors follow a DROP of the extension."""
 STATE = b"""
+WITH settings AS (SELECT name, setting, context, source, reset_val FROM pg_catalog.pg_settings)
 SELECT name, pg_catalog.encode(pg_catalog.convert_to(value, pg_catalog.getdatabaseencoding()), 'hex') FROM (
     SELECT CASE WHEN is_refused THEN '' ELSE name END, CASE WHEN is_refused THEN name ELSE setting END
-    FROM pg_catalog.pg_settings, LATERAL (SELECT context <> 'user' OR name = 'temp_buffers') AS rule (is_refused)
+    FROM settings, LATERAL (SELECT context <> 'user' OR name = 'temp_buffers') AS rule (is_refused)
     WHERE source = 'session' AND NOT (is_refused AND setting = reset_val)
       AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
     UNION ALL SELECT name, pg_catalog.current_setting(name, true) FROM pg_catalog.unnest('{%s}'::text[]) AS name
+    WHERE name NOT IN (SELECT pg_catalog.lower(name) FROM settings WHERE name LIKE '%%.%%')
     UNION ALL SELECT '', 'an advisory lock' FROM pg_catalog.pg_locks
     WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()
     UNION ALL SELECT '', 'LISTEN' FROM pg_catalog.pg_listening_channels()
@@ -83,7 +85,10 @@ SELECT name, pg_catalog.encode(pg_catalog.convert_to(value, pg_catalog.getdataba
     WHERE temporary AND active_pid = pg_catalog.pg_backend_pid()
 ) AS state (name, value) WHERE value IS NOT NULL;
 """
-"""A row without a name is state that cannot go with the client."""
+"""A row without a name is state that cannot go with the client.
+
+An extension's parameter counts only if the session has set it, because the role may lack the right to set it again.
+"""
 DECODED = b"pg_catalog.convert_from(pg_catalog.decode('%s', 'hex'), pg_catalog.getdatabaseencoding())"
 SUBSTITUTE = b"kube_flask_refuses_"
 """With a key of DIFFERENCES, this is a syntax error that `explained` knows."""

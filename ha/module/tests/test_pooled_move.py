@@ -355,6 +355,27 @@ def test_state_that_cannot_stay_is_refused(ports, statement):
     until(lambda: not ports.server.query("SELECT FROM pg_locks WHERE locktype = 'advisory'"))
 
 
+@pytest.mark.parametrize(
+    ("end", "outcome", "count"), [("COMMIT", "has committed", 1), ("ROLLBACK", "has ended", 0)]
+)
+def test_a_refusal_names_the_outcome_and_does_not_look_like_a_lost_connection(ports, end, outcome, count):
+    mine = ports.pooled()
+    rows(mine, "BEGIN")
+    number = value(mine, "INSERT INTO orders DEFAULT VALUES RETURNING n")
+    rows(mine, "SELECT take()")
+    with pytest.raises(psycopg2.errors.FeatureNotSupported, match=f"the transaction {outcome}"):
+        rows(mine, end)
+    assert value(mine, f"SELECT count(*) FROM orders WHERE n = {number}") == count
+
+
+def test_an_extensions_parameter_that_the_client_only_reads_is_not_set_for_it(ports):
+    mine, other = ports.pooled(), ports.pooled()
+    rows(mine, "DO 'BEGIN END'; SET plpgsql.print_strict_params = on")
+    for _ in range(2):
+        assert value(mine, "SELECT current_setting('plpgsql.variable_conflict')") == "error"
+    assert [shown(session, "plpgsql.print_strict_params") for session in (other, mine)] == ["off", "on"]
+
+
 def test_the_extended_protocol_is_refused_too(ports):
     mine = ports.pooled()
     parse(mine, "lock", "SELECT pg_try_advisory_lock($1)")
