@@ -16,8 +16,9 @@ disarm() {
   systemctl stop "$1.timer" "$1.service" 2>/dev/null; rm -f "/run/$1.sh"
 }
 
-# Lists the processes of the pod $1. Finds each container's PID 1 by its HOSTNAME (PostgreSQL overwrites its own
-# environment), then prints every process in that PID namespace as `pid container stat-from-the-name-on|command line`.
+# Lists the processes of the pod $1 in the namespace $2. Finds each container's PID 1 by its HOSTNAME (PostgreSQL
+# overwrites its own environment) and its first DNS search domain, which also a deleted pod's containers still have.
+# Then prints every process in that PID namespace as `pid container stat-from-the-name-on|command line`.
 # The command line lacks the NULs between its words. Files are read with shell builtins, because starting a program per
 # process is too slow on a busy machine.
 processes() {
@@ -25,6 +26,7 @@ processes() {
   inits=$(grep -lzsx "HOSTNAME=$1" [0-9]*/environ | sed 's/environ/status/')
   [ "$inits" ] || exit 0
   for init in $(grep -lsE '^NSpid:.*[[:space:]]1$' $inits); do
+    grep -qs "^search $2\.svc\." "${init%%/*}/root/etc/resolv.conf" || continue
     for pid in $(pgrep --ns "${init%%/*}" --nslist pid); do
       { read -r stat < "$pid/stat"; } 2>/dev/null || continue
       words=; { read -r words < "$pid/cmdline"; } 2>/dev/null

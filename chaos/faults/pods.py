@@ -62,7 +62,7 @@ class SignalFault(ClusterFault):
 
 def processes_of(control: Control, node: str, pod: str) -> list[Process]:
     """Return the processes of a pod, including those of a predecessor that still runs. Raises FaultError."""
-    return parse(control.sh(node, PROCESSES, pod))
+    return parse(control.sh(node, PROCESSES, pod, control.kube.namespace))
 
 
 # Matches a backend's process title, `postgres: CLUSTER: USER DATABASE HOST(PORT) ACTIVITY`. CLUSTER appears only if

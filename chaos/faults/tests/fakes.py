@@ -31,6 +31,7 @@ class FakeCluster:
     marks: dict[str, dict[str, str]] = field(default_factory=dict)
     cordoned: set[str] = field(default_factory=set)
     answers: bool = True
+    namespace = "kube-flask"
     evictions: list[int] = field(default_factory=list)
 
     def control(self) -> Control:

@@ -79,7 +79,7 @@ def test_a_paused_process_is_resumed_by_pid_and_start_time(cluster: FakeCluster)
     fault = KINDS["postmaster-paused"].build(cluster.control(), "postgres-0")
     fault.inject()
     fault.heal()
-    assert cluster.did == ["w1: postgres-0", "w1: STOP 7:900", "w1: CONT 7:900"]
+    assert cluster.did == ["w1: postgres-0 kube-flask", "w1: STOP 7:900", "w1: CONT 7:900"]
 
 
 def test_the_signal_is_retried_if_the_process_exited_first(cluster: FakeCluster) -> None:

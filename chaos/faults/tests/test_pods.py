@@ -152,20 +152,34 @@ def test_the_injection_time_is_when_the_node_sent_the_signal(sleeper: subprocess
 
 
 @as_root
-def test_the_processes_of_a_pod_are_found_by_its_host_name() -> None:
-    command = "echo up; sleep 60 & wait"
-    argv = ["unshare", "--pid", "--fork", "--kill-child", "env", "HOSTNAME=kf-pod", "sh", "-c", command]
+def test_the_processes_of_a_pod_are_found_by_its_host_name_and_namespace(tmp_path: Path) -> None:
+    (tmp_path / "resolv.conf").write_text("search shop-2.svc.cluster.local svc.cluster.local\n")
+    command = f"mount --bind {tmp_path}/resolv.conf /etc/resolv.conf; sleep 60 & echo up; wait"
+    argv = [
+        "unshare",
+        "--mount",
+        "--pid",
+        "--fork",
+        "--kill-child",
+        "env",
+        "HOSTNAME=kf-pod",
+        "sh",
+        "-c",
+        command,
+    ]
     with subprocess.Popen(argv, stdout=subprocess.PIPE) as holder:
         assert holder.stdout
         holder.stdout.readline()
-        found = parse(sh(PROCESSES, "kf-pod"))
+        others = [parse(sh(PROCESSES, "kf-pod", namespace)) for namespace in ("shop", "2", "other")]
+        found = parse(sh(PROCESSES, "kf-pod", "shop-2"))
         holder.kill()
+    assert others == [[], [], []]
     assert [process.comm for process in found] == ["sh", "sleep"]
     assert [process.pid for process in init_processes(found)] == [found[1].parent]
 
 
 def test_a_pod_on_another_node_has_no_processes() -> None:
-    assert parse(sh(PROCESSES, "kf-no-such-pod")) == []
+    assert parse(sh(PROCESSES, "kf-no-such-pod", "shop")) == []
 
 
 @pytest.mark.parametrize("is_terminating", [True, False])

@@ -51,6 +51,7 @@ class DryRunCluster(CommandRunner, Kube):
 
     def __init__(self, settings: GkeSettings, say: Say, members: Sequence[str] = MEMBERS) -> None:
         self._settings, self._say, self._members = settings, say, members
+        self.namespace = settings.namespace
         pod_nodes = [f"NODE-OF-{member.upper()}" for member in members]
         self._instances = {node: _instance(node) for node in (*pod_nodes, "NODE-WITHOUT-POSTGRES")}
         self._pods = [_pod("postgres", member, node) for member, node in zip(members, pod_nodes, strict=True)]
