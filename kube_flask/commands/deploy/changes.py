@@ -130,6 +130,11 @@ def _config_warnings(old: Object, new: Object) -> Iterator[str]:
         yield "backups and WAL archiving stop"
     elif "backup" in old and any(old["backup"].get(one) != new["backup"].get(one) for one in REPOSITORY):
         yield "backups go to another repository, which lacks the existing ones"
+    elif "backup" in old and (days := new["backup"].get("keep_d", 0)) < old["backup"].get("keep_d", 0):
+        yield (
+            f"backup.keep_d goes from {old['backup']['keep_d']} to {days}, which at once deletes the backups and WAL"
+            f" that are needed only to restore to over {days} day{'s' * (days != 1)} ago"
+        )
 
 
 def _content(one: Object) -> dict[str, Any]:

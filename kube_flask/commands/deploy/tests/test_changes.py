@@ -84,6 +84,7 @@ def with_spec(kind, **spec):
         (agent_config(backup={"bucket": "a"}), agent_config(), "archiving stop"),
         (agent_config(backup={"bucket": "a"}), agent_config(backup={"bucket": "b"}), "another repository"),
         (agent_config(backup={"keep_d": 1}), agent_config(backup={"keep_d": 2}), None),
+        (agent_config(backup={"keep_d": 30}), agent_config(backup={"keep_d": 14}), "over 14 days ago"),
         (agent_config(), agent_config(backup={"bucket": "a"}), None),
         (with_spec("Service", type="ClusterIP"), with_spec("Service", type="NodePort"), "to NodePort"),
         (with_spec("Service", type="ClusterIP"), with_spec("Service", type="ClusterIP", ports=[1]), None),
