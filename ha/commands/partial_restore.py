@@ -32,7 +32,7 @@ from ha.backup.report import backup_status
 from ha.backup.restore.recovered_server import Connect
 from ha.backup.restore.requested_target import RecoveryTarget
 from ha.backup.restore.restore_from_backup import Restoring
-from ha.backup.restore.scratch_copy import unblock
+from ha.backup.restore.scratch_copy import scratch_volume, unblock
 from ha.backup.wal_archiving.catch_up import catch_up
 from ha.base.environment import drop_login_variables
 from ha.base.pod_guard import EntryPoint, Kind, WrongPod, this_pod
@@ -41,7 +41,6 @@ from ha.commands.backup import reader
 from ha.commands.restore import RestoreRefused, find_backups
 from ha.commands.status import collect, primary_among
 from ha.loader.login import Loader
-from ha.postgres.data_directory import Volume
 
 __all__ = ["main", "run_step"]
 
@@ -91,8 +90,9 @@ def _export(settings: Settings, request: Request) -> None:
         shown = replace(request, at=parse_point(request.at).spoken)
         export(Sessions(Loader(folder, here.port, request.role)), shown, sys.stdout.buffer)
 
-    restoring = Restoring(here, Volume(here.volume), lambda: None, lambda: None, dump)
-    restoring.run(RecoveryTarget(request.lineage, request.at))
+    with scratch_volume(here.volume) as volume:
+        restoring = Restoring(here, volume, lambda: None, lambda: None, dump)
+        restoring.run(RecoveryTarget(request.lineage, request.at))
 
 
 def _load(settings: Settings, request: Request) -> None:

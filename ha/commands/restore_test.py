@@ -22,14 +22,14 @@ from ha.backup.restore.failures import Unreachable
 from ha.backup.restore.recovered_server import Connect
 from ha.backup.restore.requested_target import RecoveryTarget
 from ha.backup.restore.restore_from_backup import Restoring
-from ha.backup.restore.scratch_copy import unblock
+from ha.backup.restore.scratch_copy import scratch_volume, unblock
 from ha.base.process import CommandFailed
 from ha.base.settings import Settings
 from ha.commands.backup import request_backup
+from ha.commands.interrupts import interruptible
 from ha.commands.status import collect, primary_among
 from ha.net.http import RequestError, call
 from ha.postgres.cloning.clone import run_copy
-from ha.postgres.data_directory import Volume
 from ha.postgres.limits.parallel_jobs import parallel_jobs
 from ha.postgres.sessions.platform_sessions import HOME
 from ha.site.report import phase
@@ -110,9 +110,11 @@ def main(settings: Settings) -> int:
     # Act as the first instance, because rendering the configuration needs an instance name.
     here = replace(settings, me=settings.members[0].name)
     proof = RestoreTest(here)
-    restoring = Restoring(here, Volume(here.volume), lambda: None, lambda: None, proof.check)
     try:
-        restoring.run(RecoveryTarget(lineage, "latest"))
+        # As PID 1, this process would ignore SIGTERM and then be killed with the data still there.
+        with interruptible(), scratch_volume(here.volume) as volume:
+            restoring = Restoring(here, volume, lambda: None, lambda: None, proof.check)
+            restoring.run(RecoveryTarget(lineage, "latest"))
     except (Unreachable, CommandFailed, psycopg2.Error, OSError) as error:
         return _failed(failed(error))
     passed = f"restore test of {lineage} passed; its newest data was {proof.behind_s} s old"

@@ -1,22 +1,36 @@
-"""Remove what would block the sessions in a restored copy that is read and then thrown away.
+"""Prepare and delete a restored copy that is read and then thrown away.
 
 Never use this on a copy that becomes a cluster's data: only its transaction manager may finish a prepared transaction.
 """
 
 from __future__ import annotations
 
-from contextlib import closing
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
 
 from ha.backup.restore.recovered_server import Connect
 from ha.loader.session import Session
+from ha.postgres.data_directory import Volume
 from ha.postgres.sessions.platform_sessions import HOME
 
-__all__ = ["unblock"]
+__all__ = ["scratch_volume", "unblock"]
 
 PREPARED = """
 SELECT datname, datallowconn, array_agg(gid) FROM pg_prepared_xacts JOIN pg_database ON datname = database
 GROUP BY 1, 2 ORDER BY datallowconn DESC
 """
+
+
+@contextmanager
+def scratch_volume(root: Path) -> Iterator[Volume]:
+    """Yield a scratch pod's volume, and then delete its data, which the StorageClass may retain. Raises OSError."""
+    try:
+        yield Volume(root)
+    finally:
+        for data in list(root.glob("pgdata*")):
+            shutil.rmtree(data)
 
 
 def unblock(connect: Connect) -> None:
