@@ -23,6 +23,7 @@ __all__ = [
     "other_logins",
     "other_writers",
     "reopen",
+    "require_standbys",
     "terminate",
     "terminate_all",
     "terminate_idle_from",
@@ -58,6 +59,11 @@ STANDBYS_BEHIND = """
 SELECT application_name FROM pg_stat_replication WHERE replay_lsn IS NOT NULL AND flush_lsn < %s::pg_lsn
 AND pid NOT IN (SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active)
 """
+MISSING_STANDBYS = """
+SELECT slot_name FROM pg_replication_slots
+WHERE slot_type = 'physical' AND NOT active AND restart_lsn IS NOT NULL AND slot_name <> 'node_0_epoch_0' ORDER BY 1
+"""
+"""If the source is a kube-flask, it retains unarchived WAL with that last slot, which no standby uses."""
 IS_PROBE = "(usename, client_addr) IS NOT DISTINCT FROM (%s::name, '127.0.0.1'::inet)"
 """The condition for a session of the source's own probes or exporter. It takes their role."""
 PROBES = (
@@ -176,6 +182,15 @@ def terminate_probes(scope: Scope, admin: Session, name: str, role: str, databas
     pids = admin.column(PROBES, (role, list(databases), name))
     if not _terminated(scope, admin, pids):
         raise MoveError(f"a session of {role} on the source does not exit")
+
+
+def require_standbys(admin: Session) -> None:
+    """Raise MoveError if a standby with a slot is not connected. If promoted, it would accept the roles."""
+    if slots := admin.column(MISSING_STANDBYS):
+        raise MoveError(
+            f"the source's standby with the slot {slots[0]} is not connected, and would miss the switch. Wait until it"
+            f" is back. Only if it is gone for good, run on the source: SELECT pg_drop_replication_slot('{slots[0]}')"
+        )
 
 
 def await_standbys(scope: Scope, admin: Session, within_s: float | None = None) -> None:

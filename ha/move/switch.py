@@ -67,6 +67,7 @@ class Closing:
 
     def check(self, roles: Collection[str]) -> list[str]:
         """Return the roles to close, unless something else could write afterwards."""
+        source_fence.require_standbys(self._admin)
         for database, there in self.sessions:
             if writers := source_fence.open_writers(there, roles):
                 raise MoveError(source_fence.OPEN_WRITER.format(writers[0]))

@@ -354,6 +354,25 @@ def test_clients_that_bypass_pgbouncer_refuse_the_switch_unless_asked(ready, mon
         assert ready.mover.command("switch", disconnect=True).startswith("switched")
 
 
+def test_the_switch_is_refused_until_the_slot_of_a_missing_standby_is_dropped(ready):
+    for name, is_used in (("gone", True), ("never_used", False), ("node_0_epoch_0", True)):
+        ready.source.sql(f"SELECT pg_create_physical_replication_slot('{name}', {is_used})")
+    with pytest.raises(MoveError, match="slot gone is not connected") as refused:
+        ready.switch()
+    assert ready.source.is_open
+    ready.source.sql(str(refused.value).rpartition("run on the source: ")[2].partition(". ")[0])
+    with server("SOURCE", standby_of=ready.source) as standby:
+        standby.sql("ALTER SYSTEM SET primary_slot_name = 'present'")
+        ready.source.sql("SELECT pg_create_physical_replication_slot('present', true)")
+        standby.sql("SELECT pg_reload_conf()")
+        until(
+            lambda: ready.source.sql(
+                "SELECT FROM pg_replication_slots WHERE slot_name = 'present' AND active"
+            )
+        )
+        assert ready.switch()["equal"]
+
+
 def test_the_switch_waits_for_the_sources_standbys(ready, monkeypatch):
     monkeypatch.setattr(source_fence, "WAIT_S", 1.0)
     with server("SOURCE", standby_of=ready.source) as standby:

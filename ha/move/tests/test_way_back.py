@@ -146,12 +146,21 @@ def test_new_large_objects_are_not_left_behind_unless_asked(switched):
 def test_the_manuals_dump_brings_back_a_changed_schema(switched, tmp_path):
     source, target = switched.source, switched.target
     application(target, "ALTER TABLE ledger ADD file oid DEFAULT lo_from_bytea(0, 'a')")
+    application(
+        target,
+        "CREATE EXTENSION citext; GRANT SELECT ON ledger TO report;"
+        " CREATE FUNCTION plain() RETURNS bool LANGUAGE plpgsql AS $$ BEGIN RESET ROLE;"
+        " RETURN session_user = 'shop'; END $$; ALTER TABLE ledger ADD CHECK (plain())",
+    )
     [block] = sections(PAGE)[WITH_A_DUMP]
     first, rest = block.text.replace("kubectl -n kube-flask exec postgres-0 -- ", "").split(" &&\n", 1)
     assert first == "kube-flask move reopen --without-copy"
     reopen(switched, copies=False)
     variables = {"PGHOST": str(target.folder), "PGPORT": str(target.port), "PGUSER": "postgres"}
     variables["SOURCE"] = f"host={source.folder} port={source.port}"
+    variables["SOURCE_AS_SHOP"] = (
+        f"host=127.0.0.1 port={source.port} user=shop password='{PASSWORDS['shop']}'"
+    )
     with closing(source.log_in()):
         subprocess.run(["bash", "-c", rest], cwd=tmp_path, env=os.environ | variables, check=True)
     application(source, "INSERT INTO ledger DEFAULT VALUES")
