@@ -109,12 +109,12 @@ def _secrets_by_kind(settings: Settings, manifests: Sequence[Manifest]) -> dict[
         backup_config.secret_name(settings): "passphrase",
         settings.secret: "passwords",
     }
-    # The Roles for copies also name a Secret that exists only after a rotation.
+    # The Roles for copies also name Secrets that may never exist, or are in other namespaces.
     own = [
         doc for doc in manifests if doc["metadata"]["labels"].get("app.kubernetes.io/name") != "secret-copies"
     ]
     found: dict[str, list[str]] = {}
-    for name in sorted(set(_referenced(own))):
+    for name in sorted(set(_referenced(own)) - set(role_secrets.rotated_secrets(settings))):
         found.setdefault(kinds.get(name, "other"), []).append(name)
     return found
 

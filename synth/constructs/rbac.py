@@ -10,7 +10,7 @@ from constructs import Construct
 from kube_flask.synth.constructs import agent_config
 from kube_flask.synth.constructs.expected_objects import expected_objects_rules
 from kube_flask.synth.constructs.metadata import object_metadata
-from kube_flask.synth.constructs.role_secrets import secret_name, secrets
+from kube_flask.synth.constructs.role_secrets import rotated_secrets, secrets
 from kube_flask.synth.constructs.volume_growth import claim_rule
 from kube_flask.synth.settings import Settings
 
@@ -44,8 +44,7 @@ def add_agent_service_account(
     names = list(secrets(settings))
     if component == "postgres":
         # The primary keeps the CA certificate up to date in the Secrets that `kube-flask rotate --role` writes.
-        rotated = (one.role.twin_of for one in settings.logins if one.role.twin_of)
-        names += [f"{settings.named(secret_name(one))}-current" for one in rotated]
+        names += rotated_secrets(settings)
     # The instances also test whether the demo application's pods are reachable.
     read = [*SERVICES, "todo"] if component == "postgres" else SERVICES
     instances, services = ([settings.named(one) for one in each] for each in (INSTANCES, read))

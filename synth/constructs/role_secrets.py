@@ -25,6 +25,7 @@ __all__ = [
     "key_templates",
     "other_namespaces",
     "password_source",
+    "rotated_secrets",
     "second_name",
     "secret_keys",
     "secret_name",
@@ -63,6 +64,12 @@ def identities(settings: Settings) -> dict[str, dict[str, Any]]:
         settings.named(secret_name(one.name)): _identity(one) | _secret_settings(settings, one)
         for one in _roles_with_secret(settings)
     }
+
+
+def rotated_secrets(settings: Settings) -> list[str]:
+    """Return the Secrets that `kube-flask rotate --role` writes. None of them exists before its first rotation."""
+    with_twin = (login.role.twin_of for login in settings.logins if login.role.twin_of)
+    return [f"{settings.named(secret_name(role))}-current" for role in with_twin]
 
 
 def second_name(settings: Settings, login: Login) -> str:

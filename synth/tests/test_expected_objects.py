@@ -10,7 +10,7 @@ from kube_flask.base.kubectl import Kubectl, KubectlError
 from kube_flask.installation import inventory
 from kube_flask.installation.installation import Installation, select
 from kube_flask.synth.settings.load import load
-from synth.tests.platform import Platform
+from synth.tests.platform import Platform, synthesized
 
 EVERYTHING = [
     *(
@@ -204,3 +204,12 @@ def test_each_certificate_secret_has_a_job_that_the_issuer_may_change(release):
     [rule] = [one for one in role["rules"] if one["resources"] == ["jobs"]]
     assert rule["resourceNames"] == [job.owner["metadata"]["name"] for job in jobs]
     assert release.docs.index(role) < release.docs.index(jobs[0].owner)
+
+
+@pytest.mark.full
+def test_a_twin_role_is_healthy_before_its_first_rotation():
+    platform = synthesized("databases.shop=", "roles.shop_2.twin_of=shop")
+    expected = json.loads(platform.one("ConfigMap", "ha")["data"]["objects.json"])["secrets"]
+    assert "db-shop-current" in json.dumps(platform.one("Role", "postgres")["rules"])
+    assert expected["role"] == ["db-shop", "db-shop-2"]
+    assert "other" not in expected
