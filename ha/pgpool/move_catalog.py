@@ -41,15 +41,21 @@ UNION ALL SELECT DISTINCT
     CASE WHEN classid::regclass::text = ANY ('{%s,pg_class}') THEN
         (pg_identify_object_as_address(classid, objid, 0)).object_names[2] END,
     (pg_identify_object_as_address(refclassid, refobjid, 0)).object_names[2]
-FROM pg_depend WHERE objid >= 16384 AND deptype = 'n' AND (refclassid = 'pg_proc'::regclass
+FROM pg_depend WHERE objid >= 16384 AND deptype = 'n' AND classid <> 'pg_event_trigger'::regclass
+AND (refclassid = 'pg_proc'::regclass
     OR refclassid = 'pg_class'::regclass AND classid::regclass::text IN ('pg_proc', 'pg_rewrite', 'pg_policy'))
+UNION ALL SELECT verb, proname FROM pg_event_trigger JOIN pg_proc ON pg_proc.oid = evtfoid,
+    unnest('{create,alter,drop,grant,revoke,refresh,reindex}'::text[]) AS verb
 UNION ALL SELECT parent.relname, child.relname FROM (
     SELECT inhparent, inhrelid FROM pg_inherits
     UNION SELECT confrelid, conrelid FROM pg_constraint
     WHERE confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd')
 ) AS pairs (above, below) JOIN pg_class AS parent ON parent.oid = above JOIN pg_class AS child ON child.oid = below
 """ % ",".join(WITH_CODE).encode()
-"""A trigger, policy or default has its table's name. A cast, operator or event trigger runs without being named."""
+"""A trigger, policy or default has its table's name, and an event trigger those of the usual DDL commands.
+
+A cast or operator runs without being named.
+"""
 DBLINK = (
     b"SELECT pronamespace FROM pg_catalog.pg_proc WHERE proname = 'dblink_get_connections' AND prolang = 13"
 )

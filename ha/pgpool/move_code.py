@@ -55,6 +55,8 @@ _SELECTED_VARIABLE = re.compile(
     rb"\bselect(?=%s)(?:'[^']*+'|[^';]){1,2000}?\binto\s+(?:strict\s+)?(\w+)" % _WRITTEN_SQL, _FLAGS
 )
 """The same with SELECT INTO."""
+_EXTENDED_VARIABLE = re.compile(rb"\b(\w++)\s*:?=\s*(\w++)\s*\|\|", _FLAGS)
+"""A variable, and the one with whose text it begins."""
 _FORMATTED_NAME = re.compile(
     rb"(format\s*\(\s*'select\s+set_config\s*\()%l([^']*+'\s*,\s*('[\w.]+')\s*,)", _FLAGS
 )
@@ -135,9 +137,14 @@ def read_body(text: bytes) -> Code:
     text = _COMMENTS.sub(lambda found: b" " if found["comment"] else found[0], text).lower()
     code = read_fragment(_FORMATTED_NAME.sub(rb"\1'\3'\2", text))
     executed = set(_EXECUTED_VARIABLE.findall(text))
-    if executed and executed - {*_WRITTEN_VARIABLE.findall(text), *_SELECTED_VARIABLE.findall(text)}:
+    if executed and executed - _written_variables(text):
         code.calls.add((None, None))
     return code
+
+
+def _written_variables(text: bytes) -> set[bytes]:
+    written = {*_WRITTEN_VARIABLE.findall(text), *_SELECTED_VARIABLE.findall(text)}
+    return written | {name for name, start in _EXTENDED_VARIABLE.findall(text) if start in written}
 
 
 def read_fragment(text: bytes) -> Code:

@@ -183,6 +183,21 @@ def test_a_function_that_is_newer_than_the_connection_counts(ports):
         rows(mine, "SELECT late()")
 
 
+def test_an_event_trigger_counts_only_for_ddl(ports):
+    mine = ports.pooled()
+    ports.server.query(
+        "CREATE FUNCTION on_ddl() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN PERFORM put('ddl'); END$$;"
+        " CREATE EVENT TRIGGER on_ddl ON ddl_command_end EXECUTE FUNCTION on_ddl()",
+        "shop",
+    )
+    try:
+        assert value(mine, "SELECT 1") == 1
+        with pytest.raises(psycopg2.Error, match=f"name is computed.*{NAMES_THE_PORT}"):
+            rows(mine, "DROP TABLE IF EXISTS absent")
+    finally:
+        ports.server.query("DROP FUNCTION on_ddl CASCADE", "shop")
+
+
 def test_pg_dump_works(ports, servers):
     login = f"{ports.pooled().dsn} password=secret"
     dump = [servers.binaries / "pg_dump", "--schema-only", "--no-password", login]

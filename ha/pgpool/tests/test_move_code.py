@@ -54,6 +54,8 @@ def test_a_statement(statement, names):
         ("EXECUTE format('SELECT set_config(%L, %L, false)', 'a.b', value);", ["a.b"]),
         ("EXECUTE format('SELECT set_config(%L, %L, false)', 'a.' || key, value);", UNKNOWN),
         ("SELECT 'x'; SELECT command INTO query FROM jobs; EXECUTE query;", UNKNOWN),
+        ("start := 'SELECT 1'; query := start || ' LIMIT 1'; EXECUTE query;", []),
+        ("query := argument || ' LIMIT 1'; EXECUTE query;", UNKNOWN),
         ("EXECUTE $1;", UNKNOWN),
         ("EXECUTE job.command USING 1", UNKNOWN),
         ("-- set_config(name, value, false)", []),
