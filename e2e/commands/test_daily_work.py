@@ -44,11 +44,14 @@ def test_a_named_backup_is_restored_in_place_and_the_restore_is_undone(user):
     assert installation.sql(installation.primary(), orders, "shop") == "1"
     announced = ledger.give_up(began, restored_at := time.monotonic())
     user.judge(EVERYTHING)
+    # The restored data accepts writes before the command returns, and the undo discards those.
+    rolled_back = announced - ledger.stored()
+    assert rolled_back, "the restore has rolled nothing back"
 
     [undo] = re.findall(r"To undo it: (.*)", restored.output)
     user.run_and_go_on(undo, confirms=True, is_slow=True)
     assert installation.sql(installation.primary(), orders, "shop") == "0"
-    ledger.expect_again(announced)
+    ledger.expect_again(rolled_back)
     ledger.give_up(restored_at, time.monotonic())
     user.judge(EVERYTHING)
     user.run("kube-flask restore --done", confirms=True, says="was deleted", changes=(FOLDERS,))
