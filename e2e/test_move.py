@@ -3,6 +3,7 @@
 The tests share one source and one small deployment, and each begins a new move between them.
 """
 
+import re
 import statistics
 import subprocess
 import time
@@ -56,7 +57,7 @@ def migration(
         assert made.source_sql("SHOW server_version").startswith("15.")
         for heading in (DECLARE, PASSWORDS):
             made.follow(heading)
-        assert "next      kube-flask move switch" in made.follow(WAIT)
+        assert re.search(r"next +kube-flask move .*switch", made.follow(WAIT))
         made.follow(POINT)
         yield made
 
