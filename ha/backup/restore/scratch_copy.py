@@ -5,7 +5,6 @@ Never use this on a copy that becomes a cluster's data: only its transaction man
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -13,6 +12,7 @@ from pathlib import Path
 from ha.backup.restore.recovered_server import Connect
 from ha.loader.session import Session
 from ha.postgres.data_directory import Volume
+from ha.postgres.data_removal import NeverAcknowledged, remove_data
 from ha.postgres.sessions.platform_sessions import HOME
 
 __all__ = ["scratch_volume", "unblock"]
@@ -29,8 +29,8 @@ def scratch_volume(root: Path) -> Iterator[Volume]:
     try:
         yield Volume(root)
     finally:
-        for data in list(root.glob("pgdata*")):
-            shutil.rmtree(data)
+        for data in sorted(root.glob("pgdata*")):
+            remove_data(data, NeverAcknowledged("a scratch copy"))
 
 
 def unblock(connect: Connect) -> None:
